@@ -28,7 +28,8 @@ use gather::Due;
 /// Full resync interval, which retries writes that failed in an earlier pass.
 const TICK: Duration = Duration::from_secs(30);
 
-/// Runs until `cancel`, and then stops every task in a state from which it can resume.
+/// Starts and stops tasks to match the ledger whenever it changes, a task exits, secrets change or the resync is due.
+/// On `cancel`, stops every task in a state from which it can resume.
 pub async fn run(ledger: Ledger, mut runner: Runner, cancel: CancellationToken) {
     let mut changes = ledger.changes();
     let mut tick = tokio::time::interval(TICK);
@@ -48,7 +49,7 @@ pub async fn run(ledger: Ledger, mut runner: Runner, cancel: CancellationToken) 
                 runner.restart(&ids);
                 Due::Only(ids)
             }
-            // Cannot fail: `ledger` owns the sender.
+            // The changed ids are added below. This cannot fail, since `ledger` owns the sender.
             Ok(()) = changes.changed() => Due::Only(BTreeSet::new()),
         };
         let changed = ledger.changed_since(seen);

@@ -61,7 +61,7 @@ impl Runner {
         tasks.into_iter().map(|task| task.running.clone()).collect()
     }
 
-    /// Carries out steps.
+    /// Performs the steps of a plan in order: cancels tasks, starts work or cleanups, and forgets assignments.
     pub async fn apply(&mut self, steps: Vec<Step>) {
         for step in steps {
             match step {
@@ -104,6 +104,7 @@ impl Runner {
             let work = async {
                 match task_kind {
                     TaskKind::Working => {
+                        // Record the secrets that the work starts with, so that a change restarts it.
                         token.run_until_cancelled(Box::pin(rotation.record(&assignment_id))).await;
                         dispatcher.work(&assignment_id, generation, token).await
                     }
@@ -145,7 +146,8 @@ impl Runner {
         let ended = self.assignments.remove(&task).and_then(|id| self.running.remove(&id));
         let Some(Task { running, repeat, .. }) = ended else { return Due::All };
         let due = if running.task_kind == TaskKind::Cleaning {
-            // Cleanup may have freed space for caches that did not fit.
+            // The cleanup may have freed space for caches that did not fit. So rerun every finished cache task that is
+            // not ready, and repeat the running ones after they end.
             let is_cache = |id: &str| id.starts_with("cache/");
             let is_ready = |id: &str, generation: u64| {
                 let last = self.dispatcher.core.ledger.last_report(id).filter(|last| last.generation == generation);
@@ -159,6 +161,7 @@ impl Runner {
         } else {
             Due::Only(BTreeSet::from([running.id.clone()]))
         };
+        // Remember finished work, so that the next plan does not start it again.
         if outcome == Outcome::Settled && !repeat {
             self.ended.insert(running.id, (running.generation, running.task_kind));
         }

@@ -17,29 +17,34 @@ use fluvial_transfer::access::protected::{self, Protected, real_path};
 use crate::state::locate::{check_folder, is_below};
 
 /// The problem for a directory that is refused because it overlaps the path `protected`.
-fn reserved(directory: &Path, protected: &Path) -> Problem {
+fn protected_path_problem(directory: &Path, protected: &Path) -> Problem {
     let inside =
         if directory.starts_with(protected) { String::new() } else { format!(" because of {}", protected.display()) };
     let message = format!("{} is refused{inside}: {}; use another directory", directory.display(), protected::REASON);
     Problem { reason: Reason::AccessDenied, message, retrying: false }
 }
 
-/// The problem if a directory of the work is a protected path or lies inside one. A directory that merely contains
-/// protected paths is allowed, because the backends refuse to read those. That does not hold for an external engine,
-/// which would show them.
+/// Returns a problem if a directory of the work is a protected path or lies inside one.
+///
+/// A directory that merely contains protected paths is allowed, because the backends refuse to read those. An external
+/// engine would show them, so for an engine such a directory is refused too.
 fn exposes_protected(work: &Work) -> Option<Problem> {
     let all = LazyCell::new(Protected::all);
     work.endpoints().filter(|endpoint| endpoint.uri.is_folder()).find_map(|endpoint| {
         let real = real_path(&Path::new("/").join(endpoint.uri.path()));
         let path = all.overlap(&real)?;
-        if matches!(work, Work::Engine(_)) || all.covers(&real) { Some(reserved(&real, path)) } else { None }
+        if matches!(work, Work::Engine(_)) || all.covers(&real) {
+            Some(protected_path_problem(&real, path))
+        } else {
+            None
+        }
     })
 }
 
 /// Refuses a mount point that overlaps a protected path, where the dataset's files would replace protected ones.
 /// Symbolic links are not followed.
 pub(super) fn check_mount_point(directory: &Path) -> Result<(), Problem> {
-    Protected::all().overlap(directory).map_or(Ok(()), |path| Err(reserved(directory, path)))
+    Protected::all().overlap(directory).map_or(Ok(()), |path| Err(protected_path_problem(directory, path)))
 }
 
 /// Refuses a user's mount point if it is not granted to the user, or overlaps a path that is closed to users. The check
@@ -56,6 +61,7 @@ pub(super) fn check_users_mount_point(access: &FolderAccess, directory: &Path) -
         return Ok(());
     }
     let is_mounted = matches!(device::mounted_at(&real), Ok(Some(_)));
+    // If something is mounted there, check the parent instead, since accessing the mount may hang.
     let checked = protected::check_resolved(access, &real, if is_mounted { parent } else { &real });
     let Some(why) = checked.err().or_else(|| Protected::against(access).overlap(&real).map(|_| protected::REASON))
     else {
@@ -70,6 +76,7 @@ pub(super) fn check_users_mount_point(access: &FolderAccess, directory: &Path) -
 pub(super) fn refused(work: &Work, allowed: Option<&Path>, caches: bool) -> Option<Problem> {
     let problem = |reason: Reason, message: String| Problem { reason, message, retrying: false };
     let is_outside_allowed = |uri: &&Uri| allowed.is_some_and(|allowed| !is_below(Path::new(uri.path()), allowed));
+    // Every directory must be below the allowed root, including the areas that store earlier versions of files.
     let kept_versions = work.endpoints().flat_map(|endpoint| &endpoint.version).filter(|version| !version.is_present);
     let areas = kept_versions.map(|version| &version.area).chain(work.target_area());
     let mut folders = work.endpoints().map(|endpoint| &endpoint.uri).chain(areas).filter(|uri| uri.is_folder());

@@ -21,7 +21,7 @@ pub enum Due {
 }
 
 impl Due {
-    /// Adds more ids.
+    /// Adds assignment ids to the round. `All` already includes them.
     #[must_use]
     pub fn and(self, more: impl IntoIterator<Item = String>) -> Self {
         match self {

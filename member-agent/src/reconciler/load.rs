@@ -35,6 +35,7 @@ impl CacheTasks {
                     () = workers.until_worker_status(uid, false) => {}
                 }
             }
+            // This node does not cache the dataset now. Report that it is idle, and wait until it becomes a worker.
             let idle = LoadReport { idle: true, root: work.root.clone(), ..LoadReport::default() };
             self.core.publish(id, generation, Report::Load(idle)).await?;
             if !self.core.env.caches {
@@ -68,6 +69,7 @@ impl CacheTasks {
         } else {
             None
         };
+        // Fetch the files, through the external engine if the cache has one.
         let progress = watch::Sender::new(PrefetchProgress::default());
         let changes = progress.subscribe();
         let started = Instant::now();
@@ -86,6 +88,7 @@ impl CacheTasks {
             }
         };
         tokio::pin!(prefetch);
+        // Publish the progress at every tick until the fetch ends.
         let mut tick = ticker();
         let prefetched = loop {
             tokio::select! {
@@ -96,6 +99,7 @@ impl CacheTasks {
                 }
             }
         };
+        // Build the final report.
         let mut last = report(work, &prefetched, started.elapsed());
         last.progress.eta_seconds = None;
         last.phase = LoadPhase::Done;
@@ -148,6 +152,7 @@ impl CacheTasks {
         {
             self.core.publish(&id, last.generation, Report::Cache(held)).await?;
         }
+        // Wait briefly for the hub to store the cache's report.
         let deadline = Instant::now() + REPORT_TIMEOUT;
         while self.core.ledger.is_unsent(&id) && Instant::now() < deadline {
             tokio::time::sleep(REPORT_POLL_INTERVAL).await;
@@ -155,7 +160,8 @@ impl CacheTasks {
         Ok(())
     }
 
-    /// Returns the load's cache work from the ledger. It may not have started, since both are assigned together.
+    /// Returns the dataset's cache work from the ledger, if any. Fails if the cache has no replicas. Also records which
+    /// workers the cache wants, because its own task may not have started yet.
     fn cache_of(&self, dataset: &DatasetKey) -> Result<Option<CacheWork>, WorkError> {
         let cache = self.core.ledger.assignment(&dataset.cache_id());
         let Some(Work::Cache(cache)) = cache.map(|assignment| assignment.work) else { return Ok(None) };
@@ -176,7 +182,8 @@ impl CacheTasks {
     }
 }
 
-/// Why a load that has fetched what it could has failed. If a path is missing and space is short too, it says both.
+/// Returns why a finished load has failed: a requested path is missing, space is short, or both. `None` if it
+/// succeeded.
 fn failure(missing_target: Option<Problem>, without_space: Option<String>, quota: Option<u64>) -> Option<Problem> {
     let Some(mut message) = without_space else { return missing_target };
     if let Some(quota) = quota {

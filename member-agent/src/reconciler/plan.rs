@@ -36,7 +36,7 @@ pub struct Assigned {
     pub settled: bool,
 }
 
-/// A task.
+/// A task that is running for an assignment.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Running {
     pub id: String,
@@ -76,7 +76,8 @@ pub fn plan(assigned: &[Assigned], running: &[Running]) -> Vec<Step> {
     steps
 }
 
-/// The step for an assignment with a running task.
+/// Returns a stop if the task works on an assignment that was unassigned or has a new generation. A task that is
+/// cleaning up or already stopping is left alone.
 fn step_with_task(assigned: &Assigned, task: &Running) -> Option<Step> {
     let stop = match (task.stopping, task.task_kind) {
         (true, _) | (false, TaskKind::Cleaning) => false,
@@ -85,7 +86,7 @@ fn step_with_task(assigned: &Assigned, task: &Running) -> Option<Step> {
     stop.then(|| Step::Stop { id: assigned.id.clone() })
 }
 
-/// The step for an assignment without a task.
+/// Returns the step for an assignment that has no running task, or `None` if its work is finished and still assigned.
 fn step_without_task(assigned: &Assigned) -> Option<Step> {
     let id = assigned.id.clone();
     let generation = assigned.generation;

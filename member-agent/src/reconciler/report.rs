@@ -36,7 +36,7 @@ impl WorkError {
     }
 }
 
-/// The reason for an error of the transfer crate.
+/// Classifies a transfer error as the `Reason` that reports carry.
 fn reason(error: &TransferError) -> Reason {
     match error {
         TransferError::NotFound { .. } | TransferError::NoSuchBucket { .. } => Reason::NotFound,
@@ -160,8 +160,8 @@ impl From<blocks::Error> for WorkError {
 impl From<locate::Error> for WorkError {
     fn from(error: locate::Error) -> Self {
         match error {
-            // The hub assigns such work only while it lends the agent's cloud identity, so it must have revoked the
-            // identity since. Retrying keeps what was copied, in case the identity is lent again.
+            // The work was assigned while the hub allowed it to use the agent's cloud identity, and that permission has
+            // since been revoked. Retry, so that the copied data is kept in case the permission returns.
             locate::Error::NotLent(_) => Self::new(Reason::IdentityNotLent, &error, true),
             locate::Error::Refused { .. } => Self::new(Reason::AccessDenied, &error, false),
             _ => Self::new(Reason::Invalid, &error, false),
@@ -210,7 +210,8 @@ pub fn phase(phase: Phase) -> MigratePhase {
     }
 }
 
-/// Builds the report of a completed copy.
+/// Builds the report of a completed copy. Fields that the copy engine does not know, such as the pass number, are left
+/// empty for the caller to fill in.
 pub fn copied(copied: &CopyReport, target: &Endpoint) -> MigrateReport {
     let totals = totals(copied.totals);
     let progress = kinds::Progress {
@@ -259,7 +260,7 @@ pub fn copied(copied: &CopyReport, target: &Endpoint) -> MigrateReport {
     }
 }
 
-/// Converts the inventory of kept versions for a report.
+/// Converts the inventory of the earlier versions that a copy keeps: their size, and what is missing from each version.
 pub fn inventory(found: &fluvial_transfer::kept::Inventory) -> Inventory {
     let versions = found.versions.iter().map(|(root, missing)| (root.to_string(), missing.clone()));
     Inventory { bytes: found.bytes, versions: versions.collect() }
@@ -282,6 +283,7 @@ pub fn progress(progress: &Progress) -> kinds::Progress {
 /// Builds a mount's status report.
 pub(super) fn mount(root: &str, state: &MountState) -> MountReport {
     let problem = state.problem.clone().map(|message| Problem { reason: Reason::Mount, message, retrying: true });
+    // Whether the kernel reads cached files directly (FUSE passthrough), and if a read-only mount does not, why.
     let (passthrough, without_passthrough) = match &state.slot.mode {
         Some(Mode::Passthrough) => (true, String::new()),
         Some(Mode::Daemon(why)) => (false, why.clone()),

@@ -35,7 +35,8 @@ impl Rotation {
         self.in_use.locked()
     }
 
-    /// The assignment, if it is long-lived and names a Secret of a cluster.
+    /// Returns the assignment if its secrets must be watched: it is still assigned, runs indefinitely (such as a cache
+    /// or a mount), and uses a Secret of a Kubernetes cluster.
     fn watched(&self, id: &str) -> Option<Assignment> {
         self.ledger.assignment(id).filter(|Assignment { work, unassigned, .. }| {
             let mut secrets =
@@ -63,7 +64,8 @@ impl Rotation {
         }
     }
 
-    /// Waits for assignments whose secrets have changed.
+    /// Polls until the secrets of some assignments differ from those that their work was started with, and returns the
+    /// ids of those assignments.
     pub(super) async fn changed(&self) -> BTreeSet<String> {
         let mut changed = BTreeSet::new();
         while changed.is_empty() {
@@ -72,8 +74,9 @@ impl Rotation {
             let in_use = self.in_use().clone();
             for (id, used) in in_use {
                 let Some(assignment) = self.watched(&id) else { continue };
-                // Compare only the values that can be read now: a fallback's Secret is left out if it cannot be read,
-                // and that is no change.
+                // Only the current values are compared. The Secret of a fallback source is absent while it cannot be
+                // read, which must not count as a change. If the work started without readable secrets, any value is
+                // new.
                 let differs = |current: Secrets| {
                     used.is_none_or(|used| current.0.iter().any(|(id, value)| used.0.get(id) != Some(value)))
                 };

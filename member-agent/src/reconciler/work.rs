@@ -63,6 +63,7 @@ impl Dispatcher {
         let mut failing_since = None;
         let mut stall = copying::stall::Stall::new(&self.core, id);
         loop {
+            // Make one attempt. It ends early if the task is cancelled, or if a server of a copy stops answering.
             let started = tokio::time::Instant::now();
             let is_copy = self
                 .core
@@ -93,6 +94,7 @@ impl Dispatcher {
                 Err((_, WorkError::Cancelled)) => return Outcome::Stopped,
                 Err((work, WorkError::Problem(problem))) => (work, problem),
             };
+            // The attempt has failed. Decide whether to retry, and how soon.
             stall.judge(work.as_ref(), &mut problem);
             limit_changed_attempts(work.as_ref(), &mut problem, &mut changed_attempts);
             let polling = !problem.retrying && work.as_ref().is_some_and(|work| is_polled(work, &problem));
@@ -105,9 +107,10 @@ impl Dispatcher {
                 Some(Work::Cache(_)) => last.reason == problem.reason && self.caches.cache_has_failed(id, generation),
                 _ => last == problem,
             };
-            // Polled work can fail in the same way for days, so a repeated problem is not logged or reported again.
+            // Work that is retried indefinitely can fail in the same way for days, so a repeated problem is not logged
+            // or reported again.
             if reported.replace(problem.clone()).is_some_and(|last| polling && is_repeated(last)) {
-                if wait(&mut backoff, &cancel).await {
+                if sleep_unless_cancelled(&mut backoff, &cancel).await {
                     continue;
                 }
                 return Outcome::Stopped;
@@ -120,6 +123,7 @@ impl Dispatcher {
                 "{}",
                 problem.message
             );
+            // Report the failure, and then give up or wait for the next attempt.
             let retrying = problem.retrying || polling;
             if let Some(work) = work {
                 Box::pin(self.record_failure(id, generation, &work, problem)).await;
@@ -127,7 +131,7 @@ impl Dispatcher {
             if !retrying {
                 return Outcome::Settled;
             }
-            if !wait(&mut backoff, &cancel).await {
+            if !sleep_unless_cancelled(&mut backoff, &cancel).await {
                 return Outcome::Stopped;
             }
         }
@@ -135,14 +139,15 @@ impl Dispatcher {
 
     /// Builds the report of a failed attempt and writes it to the ledger. If that fails too, the error is only logged.
     async fn record_failure(&self, id: &str, generation: u64, work: &Work, problem: Problem) {
-        let report = self.failure(id, work, problem).await;
+        let report = self.failure_report(id, work, problem).await;
         let _permit = self.core.failure_permits.take(&work.dataset().namespace).await;
         if let Err(error) = self.core.publish(id, generation, report).await {
             tracing::error!(id, error = &error as &dyn std::error::Error, "cannot record the problem");
         }
     }
 
-    /// Cleans up after unassigned work, then removes it from the ledger.
+    /// Cleans up after unassigned work, retrying transient failures, and then removes it from the ledger. It is removed
+    /// even if the cleanup fails permanently.
     pub(super) async fn clean(&self, id: &str, generation: u64, cancel: CancellationToken) -> Outcome {
         let mut backoff = Backoff::new(INITIAL_RETRY_DELAY, MAX_RETRY_DELAY);
         loop {
@@ -167,7 +172,7 @@ impl Dispatcher {
                     }
                 }
             }
-            if !wait(&mut backoff, &cancel).await {
+            if !sleep_unless_cancelled(&mut backoff, &cancel).await {
                 return Outcome::Stopped;
             }
         }
@@ -260,8 +265,8 @@ impl Dispatcher {
                 Box::pin(self.copies.import_kept(migrate, secrets)).await
             }
             Work::Migrate(migrate) => {
-                // The pass is wrapped three times: to stop it if its target claim may no longer be written, to note the
-                // pods that use its sources meanwhile, and to check its tables afterwards.
+                // Three wrappers surround the pass. They stop it if its target PVC may no longer be written, record the
+                // pods that use its sources meanwhile, and check the copied tables afterwards.
                 let pass = Box::pin(self.copies.migrate_with_restores(id, generation, migrate, secrets, cancel));
                 let pass = Box::pin(self.copies.while_claim_is_free(migrate, pass));
                 let pass = Box::pin(self.core.with_source_users(migrate, pass));
@@ -305,7 +310,7 @@ impl Dispatcher {
     }
 
     /// Builds the failure report for a piece of work.
-    async fn failure(&self, id: &str, work: &Work, mut problem: Problem) -> Report {
+    async fn failure_report(&self, id: &str, work: &Work, mut problem: Problem) -> Report {
         match work.underlying() {
             Work::Scan(scan) => {
                 let generation = scan.generation;
@@ -359,8 +364,8 @@ impl Dispatcher {
             Work::Remove(_) => Report::Remove(RemoveReport { removed: false, problem: Some(problem) }),
             Work::Keep(_) => Report::Keep(KeepReport { problem: Some(problem), ..KeepReport::default() }),
             Work::Claim(_) => {
-                // Claim work is retried after every failure except a refusal (see `is_polled`), so set `retrying` to
-                // match.
+                // Work on a copy's ownership claim is retried after every failure except a refusal (see `is_polled`),
+                // so set `retrying` to match.
                 let problem = Problem { retrying: !problem.is_refusal(), ..problem };
                 Report::Claim(ClaimReport { problem: Some(problem), ..ClaimReport::default() })
             }
@@ -386,7 +391,8 @@ impl Dispatcher {
         }
     }
 
-    /// Removes the objects created in the Kubernetes cluster, if any, and waits until the engines are gone.
+    /// Prepares the cluster to leave the fleet: removes the objects that Fluvial created in Kubernetes, if any, and
+    /// waits until the cache engines are gone.
     async fn leave(&self) -> Result<Report, WorkError> {
         if let Some(kubernetes) = &self.core.env.kubernetes {
             kubernetes.leave().await.map_err(|error| WorkError::new(Reason::Internal, &error, true))?;
@@ -439,7 +445,8 @@ fn limit_changed_attempts(work: Option<&Work>, problem: &mut Problem, attempts: 
     }
 }
 
-/// Lengthens the delay before work that [`is_polled`] is tried again, so that expensive attempts are made less often.
+/// Lengthens the delay before work that is retried indefinitely ([`is_polled`]), so that expensive attempts are made
+/// less often. For a cache, it sets `failing_since` at the first failure.
 fn slow_down_polling(
     backoff: &mut Backoff,
     work: Option<&Work>,
@@ -447,6 +454,7 @@ fn slow_down_polling(
     attempt_took: Duration,
     failing_since: &mut Option<tokio::time::Instant>,
 ) {
+    // Pause ten times as long as the attempt took.
     backoff.raise_to(attempt_took * 10);
     if matches!(work, Some(Work::Cache(_))) && problem.reason != Reason::NoSpace {
         // Each attempt lists the source and requests every missing file, and stores charge for those requests. So the
@@ -456,9 +464,10 @@ fn slow_down_polling(
     }
 }
 
-/// Whether work that has failed is tried again for as long as it stays assigned. A source may appear or become readable
-/// at any time, without any notification. The failure is still reported, so that the hub can show it or ask another
-/// cluster.
+/// Whether failed work is retried for as long as it stays assigned, even though its problem is not transient.
+///
+/// A source may appear or become readable at any time, without any notification. The failure is still reported, so that
+/// the hub can show it or ask another cluster.
 fn is_polled(work: &Work, problem: &Problem) -> bool {
     match work {
         Work::Scan(_) | Work::Contents(_) | Work::Watch(_) => true,
@@ -471,8 +480,8 @@ fn is_polled(work: &Work, problem: &Problem) -> bool {
     }
 }
 
-/// Sleeps with exponential backoff. Returns false if cancelled.
-async fn wait(backoff: &mut Backoff, cancel: &CancellationToken) -> bool {
+/// Sleeps for 0.5 to 1 times the backoff's next delay. Returns false if cancelled.
+async fn sleep_unless_cancelled(backoff: &mut Backoff, cancel: &CancellationToken) -> bool {
     // Jitter, so that tasks that failed together do not retry together.
     let delay = backoff.next_delay().mul_f64(rand::random_range(0.5..1.0));
     tokio::select! {

@@ -1,4 +1,5 @@
-//! The reading end of caches' relays, and the probes from which the hub learns what the cluster reaches.
+//! Opens the relays through which caches read from other clusters, and probes their sources, so that the hub learns
+//! which ones this cluster can reach.
 //!
 //! Only the cluster's agent connects to other clusters. It passes each relay on to its nodes under the same name.
 
@@ -30,15 +31,18 @@ use crate::state::locate;
 const FIRST_PROBE_DELAY: Duration = Duration::from_millis(250);
 /// The longest pause between the probes of a relay. It is short because readers wait until a probe succeeds.
 const MAX_RELAY_DELAY: Duration = Duration::from_secs(10);
-/// The longest pause between the probes of a place for which a relay can stand in.
+/// The longest pause between the probes of sources that are read directly. It can be long, since a relay can replace
+/// unreachable sources meanwhile.
 const MAX_PLACE_DELAY: Duration = Duration::from_mins(5);
-/// How often a cache's report is checked for a sign that a place is no longer reached.
+/// How often a cache's report is checked for a sign that its sources have become unreachable.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(30);
-/// How many connections a node's one channel to the cluster's agent counts as. Each connection has a limit on its reads
-/// in flight, and one limit would be too low for a relay with a long round trip.
+/// The number of connections that a node simulates on its single channel to the cluster's agent.
+///
+/// Reads in flight are limited per connection, and one connection would allow too few for a relay with a long round
+/// trip.
 const NODE_LANES: usize = 4;
 
-/// Sources that the hub wants probed.
+/// A location of a dataset's files. The hub wants to know whether this cluster can reach it directly.
 pub(super) struct Place {
     /// The sources and their fallbacks. It is enough to reach one of them.
     pub alternatives: Vec<Vec<OpenMount>>,
@@ -56,14 +60,15 @@ struct Running {
     _probes: AbortOnDropHandle<()>,
 }
 
-/// The routes of all caches.
+/// The relays through which this agent's caches read from other clusters, and the probes that test whether their
+/// sources are reachable.
 pub(crate) struct CacheRoutes {
     core: Arc<Core>,
     dialler: Dialler,
     awaited: ReverseConnections,
     relays: Relays,
     connections: Shared<Connections>,
-    /// By the dataset's uid.
+    /// The forwarded relays and the probes of each cache, by the dataset's uid.
     running: Mutex<HashMap<String, Running>>,
 }
 
@@ -77,7 +82,8 @@ impl CacheRoutes {
         self.running.locked()
     }
 
-    /// Opens the sources of a relay, without connecting yet.
+    /// Opens the sources of a relay, without connecting yet. The cluster's agent reads from the other cluster, and a
+    /// node reads through its cluster's agent.
     pub(super) fn open(&self, relayed: &RelayedSources) -> Result<Vec<OpenMount>, WorkError> {
         let RelayedSources { relay, connections: name, operation, sources } = relayed;
         let connections = self.connections.get(&relay.cluster, name, || {
@@ -97,7 +103,10 @@ impl CacheRoutes {
         (0..).zip(sources).map(open).collect()
     }
 
-    /// Passes a cache's relays on to the nodes, and probes them and `places`, until the assignment changes.
+    /// Starts forwarding a cache's relays to the cluster's nodes, and probing whether the relays and the sources in
+    /// `places` are reachable.
+    ///
+    /// Does nothing on a node's agent, or if this generation was already started.
     pub(super) fn start(
         &self,
         generation: u64,
@@ -111,6 +120,7 @@ impl CacheRoutes {
         {
             return Ok(());
         }
+        // Each probe starts from its last reported result, if there is one.
         let reported_reach = last_report(&self.core, &id).unwrap_or_default().reach;
         let probe = |key: &String, alternatives, kind, initial_reach| Probe {
             core: self.core.clone(),
@@ -127,6 +137,7 @@ impl CacheRoutes {
             let kind = if work.write_targets.is_empty() { Kind::Place } else { Kind::WrittenPlace };
             probes.push(probe(&key, alternatives, kind, initial_reach));
         }
+        // Forward and probe each relay once, even if several versions use it.
         let mut forwarded = Vec::new();
         for (operation, relayed) in BTreeMap::from_iter(work.relays().map(|relayed| (&relayed.operation, relayed))) {
             let sources = self.open(relayed)?;
@@ -134,6 +145,7 @@ impl CacheRoutes {
             forwarded.push(self.relays.forward(operation, self.core.env.nodes.cluster(), backends));
             probes.push(probe(operation, vec![sources], Kind::Relay, Reach::Probing));
         }
+        // Replace the previous generation's relays and probes.
         self.stop(uid);
         self.core
             .env
@@ -161,17 +173,17 @@ fn last_report(core: &Core, id: &str) -> Option<CacheReport> {
 enum Kind {
     Relay,
     Place,
-    /// A place that pods write to. Once reached, it is not probed again, because falling back to a relay would make the
-    /// pods' volumes read-only.
+    /// Sources that pods write to. Once reached, they are not probed again, because falling back to a relay would make
+    /// the pods' volumes read-only.
     WrittenPlace,
 }
 
-/// Finds out whether one place or relay can be read.
+/// Tests repeatedly whether one set of sources, or one relay, can be read.
 struct Probe {
     core: Arc<Core>,
     /// The id of the cache's assignment.
     id: String,
-    /// The key in the cache's report.
+    /// The key under which the result appears in the cache's report.
     key: String,
     alternatives: Vec<Vec<OpenMount>>,
     kind: Kind,
@@ -179,7 +191,8 @@ struct Probe {
 }
 
 impl Probe {
-    /// Probes until it succeeds, and again whenever the cache cannot reach its source.
+    /// Probes with backoff until the sources are reached, and records each change of the result. Probing resumes
+    /// whenever the cache reports that its source is unreachable. Never returns.
     async fn run(mut self) {
         let longest = if self.kind == Kind::Relay { MAX_RELAY_DELAY } else { MAX_PLACE_DELAY };
         let mut backoff = Backoff::new(FIRST_PROBE_DELAY, longest);

@@ -21,7 +21,8 @@ use crate::state::blocks::{self, HubLink};
 use crate::state::ledger::{self, Ledger};
 use crate::state::stores::Stores;
 
-/// Maximum concurrent scans: each is a listing with its database and a few connections. One namespace gets half.
+/// The maximum number of concurrent scans, each of which needs a database and a few connections. A single namespace may
+/// run half of them.
 const SCANS: usize = 8;
 /// Maximum failures that are being recorded at once. Each occupies a thread while it waits for the ledger.
 const RECORDED_FAILURES: usize = 2;
@@ -89,7 +90,8 @@ impl Core {
         self.ledger.call(move |ledger| nodes.publish(ledger, &id, generation, report)).await
     }
 
-    /// Parses a root, and pulls the missing blocks of its manifest from the hub.
+    /// Parses the root hash of a manifest, and pulls the manifest's missing blocks from the hub. Returns `None` if no
+    /// root is given.
     pub(super) async fn pulled(&self, root: Option<&str>) -> Result<Option<Root>, WorkError> {
         let Some(root) = root.map(str::parse).transpose()? else { return Ok(None) };
         blocks::pull(&self.link, &self.blocks, root).await?;
@@ -109,6 +111,7 @@ impl Core {
     }
 }
 
+/// Returns the timer that paces progress reports.
 pub(crate) fn ticker() -> tokio::time::Interval {
     let mut tick = tokio::time::interval(PROGRESS_INTERVAL);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);

@@ -22,7 +22,7 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(4);
 const SCAN_PROBE_PAUSE: Duration = Duration::from_secs(10);
 const SILENT_PROBES: usize = 3;
 
-/// Fails within seconds unless all sources can be read.
+/// Tests that every source can be read. Each probe has a timeout of a few seconds.
 pub(super) async fn probe(sources: &[OpenMount]) -> Result<(), TransferError> {
     for OpenMount { backend, .. } in sources {
         in_time(backend.name(), backend.probe(Access::Read)).await?;
@@ -72,8 +72,10 @@ async fn outage(sources: &[OpenMount], progress: watch::Receiver<Progress>) -> T
     }
 }
 
-/// Runs a pass, and fails with [`Reason::CopyUnreadable`] if one of `sources` cannot be read. Cancelling `stop` must
-/// stop the pass.
+/// Runs a pass, and fails with [`Reason::CopyUnreadable`] if one of `sources` cannot be read, so that the hub can
+/// choose another source.
+///
+/// The caller must ensure that cancelling `stop` stops the pass.
 pub(super) async fn unless_unreadable<T>(
     pass: impl Future<Output = Result<T, WorkError>>,
     sources: &[OpenMount],
@@ -83,6 +85,7 @@ pub(super) async fn unless_unreadable<T>(
     let mut pass = Box::pin(pass);
     let error = tokio::select! {
         ended = &mut pass => match ended {
+            // Blame the sources only if they fail a probe too. Otherwise return the pass's own problem.
             Err(WorkError::Problem(problem)) => probe(sources).await.err().ok_or(WorkError::Problem(problem))?,
             ended => return ended,
         },

@@ -44,6 +44,7 @@ impl Requests {
         sources: &[Endpoint],
         secrets: &mut Secrets,
     ) -> Result<(), WorkError> {
+        // The checks take a piece of work, so wrap the sources in one that only reads. It is never run.
         let work = CacheWork { dataset: dataset.clone(), sources: sources.to_vec(), ..CacheWork::default() };
         self.admit_request(&Work::Cache(work), secrets).await
     }
@@ -65,6 +66,7 @@ impl Requests {
         target: &Endpoint,
         secrets: &mut Secrets,
     ) -> Result<(), WorkError> {
+        // The checks take a piece of work, so wrap the target in one that writes. It is never run.
         let work = Work::Remove(RemoveWork {
             mirror_root: None,
             area: None,
@@ -123,7 +125,8 @@ impl Requests {
         &self.core.env.transfer
     }
 
-    /// Where the cluster's native cache has this version. `None` if the version is not assigned to that cache.
+    /// Returns where the cluster's native cache has this version: on this machine or on the cluster's nodes. `None` if
+    /// the version is not assigned, or if Fluid or an external engine caches it.
     pub(crate) fn cached_at(&self, version: &DatasetVersion) -> Option<CachedAt> {
         let assignment = self.core.ledger.entry(&version.dataset.cache_id())?.assignment;
         let Work::Cache(work) = &assignment.work else { return None };

@@ -28,6 +28,7 @@ impl CopyTasks {
         work: &ServeWork,
         secrets: &Secrets,
     ) -> Result<Report, WorkError> {
+        // A connection needs a port on this agent, an address of the other agent, or a hub that joins the two.
         if !self.handler.awaited.port && work.peer_address.is_empty() && !work.through_hub {
             let message = format!(
                 "serve sources: neither this agent nor that of {} listens, and no hub may connect them: {EXPOSE}",
@@ -41,6 +42,7 @@ impl CopyTasks {
         let _served = self.relays.serve(&work.operation, &work.peer, backends);
         let dialler = self.dialler.for_other_clusters();
         let ServeWork { peer, peer_address, through_hub, operation, .. } = work;
+        // Keep dialling the reader in case it cannot dial this agent, and report the pods that use source PVCs.
         tokio::try_join!(
             listener::dial_for_reader(&dialler, &self.handler, peer, peer_address, *through_hub, operation).map(Ok),
             self.core.report_source_users(id, generation, work),
@@ -48,7 +50,8 @@ impl CopyTasks {
         std::future::pending().await
     }
 
-    /// Opens a migration's sources, directly or through a relay.
+    /// Opens a migration's sources, directly or through a relay. Returns their locations and their open backends, in
+    /// the same order.
     pub(super) fn sources(
         &self,
         work: &MigrateWork,

@@ -26,6 +26,8 @@ impl CopyTasks {
             source.filter.exclude = vec![format!("{DIRECTORY}/")];
         }
         let Ok((_, sources)) = self.sources(&unfiltered, secrets) else { return };
+        // List each source without its filter, up to the first file. The flag is set only if every listing succeeds and
+        // finds none.
         for source in sources {
             let (sender, mut receiver) = mpsc::channel::<Found>(1);
             // The listing stops when the receiver is dropped.

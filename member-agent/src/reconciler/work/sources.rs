@@ -34,7 +34,8 @@ impl Core {
         mounts.iter().map(open).collect()
     }
 
-    /// Opens a kept version of a copy, if the mount's selection names one.
+    /// Opens an earlier version of a copy, or returns `None` if the source `home` names no version. The version is read
+    /// from the copy itself and from its `area`, the directory of kept versions.
     pub(super) fn open_kept(&self, dataset: &DatasetKey, home: &SourceMount) -> Result<Option<KeptVersion>, WorkError> {
         let Some((root, uri)) = home.location.selection.version.clone() else { return Ok(None) };
         let area = SourceMount { path: home.path.clone(), location: Location { uri, ..home.location.clone() } };
@@ -45,7 +46,8 @@ impl Core {
         Ok(Some(version.of_damaged_copy(home.location.selection.is_damaged)))
     }
 
-    /// Opens this cluster's cache of a version, whose manifest the agent has because it caches the version.
+    /// Opens this cluster's cache of a version as a source for another cluster. The version's manifest must be present
+    /// locally.
     pub(super) fn open_cache(&self, dataset: &DatasetKey, root: Root) -> OpenMount {
         let backend = NodesBackend::new(self.env.share.clone(), self.blocks.clone(), dataset, root)
             .for_another_cluster(self.env.caches.then(|| self.env.cache.clone()));
@@ -89,9 +91,10 @@ impl Core {
         self.identify_folders(check, uris).await.map(drop)
     }
 
-    /// Identifies the folders among a dataset's sources on this machine, for the hub to record. They are compared with
-    /// the recorded ones again, because a volume that was unmounted during the work would otherwise be recorded as a
-    /// move.
+    /// Returns the identity (machine and file system) of each folder among a dataset's sources, for the hub to record.
+    ///
+    /// It fails if one differs from its recorded identity. Otherwise a volume that was unmounted during the work would
+    /// be recorded as a move.
     pub(super) async fn find_folders(
         &self,
         check: &FolderCheck,
@@ -102,8 +105,8 @@ impl Core {
         self.identify_folders(check, uris).await
     }
 
-    /// Identifies each of these folders, and fails if one differs from the folder that was recorded. An agent that does
-    /// not cache has no access to them, and returns none.
+    /// Returns the identity of each of these folders, and fails if one differs from its recorded identity. An agent
+    /// that does not cache has no access to host directories, and returns an empty list.
     async fn identify_folders(&self, check: &FolderCheck, uris: Vec<Uri>) -> Result<Vec<SourceFolder>, WorkError> {
         if uris.is_empty() || !self.env.caches {
             return Ok(Vec::new());
@@ -118,7 +121,8 @@ impl Core {
     }
 }
 
-/// Identifies the folder at `uri`. The error explains how it differs from the folder that was recorded.
+/// Returns the identity of the folder at `uri`: its machine, its file system and the copy that contains it, if any.
+/// Fails with an explanation if it differs from the recorded folder.
 fn identify_checked(check: &FolderCheck, uri: &Uri) -> Result<SourceFolder, String> {
     let (folder, real) = identify(&Path::new("/").join(uri.path()));
     let holds_folder = |copy: &&String| {

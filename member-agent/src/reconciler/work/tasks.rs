@@ -33,7 +33,8 @@ const POLLS: usize = 16;
 const LOADS: usize = 4;
 /// Maximum descriptions of copies that are written at a time; each holds a few MiB.
 const DESCRIPTIONS: usize = 4;
-/// Maximum datasets whose tables are read at a time, and as many for digests; each holds up to 16 MiB.
+/// The maximum number of datasets whose tables are read at a time. The same limit applies separately to computing
+/// digests. Each such task uses up to 16 MiB.
 const CONTENTS: usize = 2;
 
 /// Reads the tables and the digests of versions (`contents.rs`).
@@ -64,12 +65,13 @@ pub(crate) struct CacheTasks {
     pub(in crate::reconciler) engine: Arc<dyn Engine>,
     /// Which nodes cache each dataset.
     pub(in crate::reconciler) workers: Arc<Workers>,
-    /// Used only to find out whether a dataset still has readers, and which versions they have mounted.
+    /// This machine's mounts. Cache work only asks them whether a dataset still has readers.
     pub(super) mounts: Mounts,
+    /// The pods' volumes, which show whether a dataset is in use and which versions are mounted.
     pub(super) volumes: Volumes,
     pub(super) routes: CacheRoutes,
     pub(super) load_permits: Semaphore,
-    /// Each monitored cache holds a clone, so the reference count is the number of such caches.
+    /// Counts the monitored caches: each holds a clone, so the reference count grows with their number.
     pub(super) followed: Arc<()>,
     /// Why pinned versions are not filled, by dataset uid and root.
     pub(super) version_problems: Mutex<HashMap<String, HashMap<String, Problem>>>,
@@ -115,7 +117,8 @@ pub(crate) struct CopyTasks {
 /// Writes backups, restores them, and maintains their repositories (`backup.rs`).
 pub(crate) struct BackupTasks {
     pub(super) core: Arc<Core>,
-    /// A restore is an ordinary copy, and a backup counts against the limit on concurrent copies.
+    /// The tasks for copies. A restore runs as an ordinary copy, and a backup counts against the limit on concurrent
+    /// copies.
     pub(super) copies: Arc<CopyTasks>,
 }
 

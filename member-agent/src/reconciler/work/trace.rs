@@ -33,6 +33,7 @@ impl Drop for Attempt {
 /// Runs `work` within a span, as an attempt at the assignment `id`. `error` extracts the error message from the result,
 /// if there is one.
 pub(super) async fn attempt<T>(id: &str, work: impl Future<Output = T>, error: fn(&T) -> Option<String>) -> T {
+    // Only the work of operations is traced. Its id begins with the kind of work and ends with the operation's uid.
     let kind = id.split('/').next().filter(|kind| OF_OPERATIONS.contains(kind));
     let Some((kind, trace)) = kind.zip(id.rsplit('/').next().and_then(Trace::of)) else { return work.await };
     let span = Span { attributes: vec![("fluvial.assignment", json!(id))], ..trace.span(kind) };

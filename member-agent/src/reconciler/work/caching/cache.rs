@@ -18,7 +18,8 @@ use crate::state::workers::folder_rules;
 
 /// Minimum interval between reports for an on-demand cache.
 pub(crate) const FOLLOW_INTERVAL: Duration = Duration::from_secs(2);
-/// Poll interval per monitored cache: 5,000 caches cost 250 polls per second in total.
+/// What each monitored cache adds to the interval between status polls. All caches together are thus polled at most 250
+/// times per second.
 const FOLLOW_ONE: Duration = Duration::from_millis(4);
 /// The pause after computing a cache's status, as a multiple of the time that the computation took.
 const STATUS_PAUSE_FACTOR: u32 = 9;
@@ -85,6 +86,8 @@ impl CacheTasks {
             self.engine.verify(uid, &work.verification).await?;
         }
         if !self.core.env.caches {
+            // This agent leaves caching to the nodes. So it reports every version that is to be prefetched as still
+            // filling.
             let mut status = self.cache_status(uid).await?.unwrap_or_default();
             for version in &mut status.versions {
                 if work.versions.iter().any(|placed| placed.root == version.root && !placed.on_demand) {
@@ -106,7 +109,8 @@ impl CacheTasks {
         }
     }
 
-    /// Fills a cache, and returns only if that fails or the files do not fit.
+    /// Fills a cache and publishes its progress, and then monitors it until cancelled. Returns only if filling fails or
+    /// the files do not fit. `others` are the requests for additional pinned versions.
     async fn fill(
         &self,
         id: &str,
@@ -147,6 +151,7 @@ impl CacheTasks {
             return Ok(Report::Cache(CacheReport { problem: Some(problem), ..status }));
         }
         self.core.publish(id, generation, Report::Cache(status.clone())).await?;
+        // The whole dataset is cached and there are no other versions, so there is nothing to monitor.
         if !work.on_demand && work.paths.is_empty() && status.versions.is_empty() {
             return std::future::pending().await;
         }
@@ -169,8 +174,8 @@ impl CacheTasks {
         Ok((status, (started.elapsed() * STATUS_PAUSE_FACTOR).min(MAX_STATUS_PAUSE)))
     }
 
-    /// Waits until no pod reads an unassigned cache. Returns false if the cache is assigned again before that, which
-    /// happens when its runtime is replaced.
+    /// Waits until no pod reads an unassigned cache, and returns true. Returns false if the cache is assigned again
+    /// before that, which happens when its runtime is replaced.
     pub(in crate::reconciler) async fn until_evictable(&self, id: &str) -> bool {
         let work = self.core.ledger.assignment(id).map(|assignment| assignment.work);
         let Some(work @ (Work::Cache(_) | Work::Engine(_))) = work else { return true };
@@ -215,13 +220,15 @@ impl CacheTasks {
         let mut unneeded_since = None;
         let mut pause = Duration::ZERO;
         loop {
+            // Every monitored cache holds a clone of `followed`, so its reference count says how many there are.
             let monitored_caches = u32::try_from(Arc::strong_count(&followed)).unwrap_or(u32::MAX);
             tokio::time::sleep(FOLLOW_INTERVAL.max(FOLLOW_ONE * monitored_caches).max(pause)).await;
             let mut status;
             (status, pause) = self.status_and_pause(uid).await?;
             let media = status.nodes.iter().flat_map(|node| &node.media);
             let cached_bytes = media.map(|medium| medium.cached_bytes).fold(0, u64::saturating_add);
-            // Choosing workers scans all nodes, so skip it when nothing is cached.
+            // Keep the data if this node is a worker for the dataset or mounts it. The worker check scans all nodes, so
+            // it is skipped when nothing is cached.
             let is_kept = cached_bytes == 0 || self.workers.is_local_worker(uid) || self.mounts.show(uid);
             unneeded_since = if is_kept { None } else { unneeded_since.or_else(|| Some(Instant::now())) };
             let should_evict = unneeded_since.is_some_and(|since| since.elapsed() > GIVE_UP_AFTER);

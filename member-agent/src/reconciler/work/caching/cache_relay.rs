@@ -1,4 +1,4 @@
-//! The serving end of a cache's relay: this cluster's sources, or its cache of a version, for another cluster's cache.
+//! Serves this cluster's sources, or its cached copy of a version, to a cache in another cluster.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -37,6 +37,8 @@ impl CopyTasks {
         };
         let backends = sources.iter().map(|source| source.backend.clone()).collect();
         let _served = self.relays.serve(&work.operation, &work.peer, backends);
+        // Keep dialling the reading cluster, in case it cannot dial this one. Caches that share connections share this
+        // task.
         let Ok(_connecting) = self.connecting.get(&work.peer, &served.connections, || {
             let dialler = self.dialler.for_other_clusters();
             let handler = self.handler.clone();
@@ -47,6 +49,7 @@ impl CopyTasks {
             };
             Ok::<_, Infallible>(Arc::new(AbortOnDropHandle::new(fluvial_runtime::spawn(connecting))))
         });
+        // Report each failure until the sources can be read.
         let mut backoff = Backoff::new(FIRST_PROBE_DELAY, MAX_PROBE_DELAY);
         while let Err(error) = failover::probe(&sources).await {
             let WorkError::Problem(problem) = error.into() else { return Err(WorkError::Cancelled) };

@@ -37,6 +37,7 @@ pub(crate) fn lack_of_space(loaded: Loaded) -> Option<Problem> {
 }
 
 impl CacheTasks {
+    /// Locks the problems of pinned versions, which are keyed by the dataset's uid and then by the version's root.
     pub(crate) fn version_problems(&self) -> MutexGuard<'_, HashMap<String, HashMap<String, Problem>>> {
         self.version_problems.locked()
     }
@@ -65,10 +66,11 @@ impl CacheTasks {
             Some(split) if work.only_pinned => split,
             _ => (&current, work.versions.as_slice()),
         };
+        // Start the relays, and the probes that tell the hub which sources are reachable.
         let places = std::iter::once(first).chain(rest).filter_map(|version| self.to_probe(work, version, secrets));
         self.routes.start(generation, work, BTreeMap::from_iter(places.chain(self.write_probe(work, secrets))))?;
-        // If the hub no longer lends the agent's cloud identity to a source, the engine must close the sources that it
-        // has open. So prepare the version without sources first, and return the error at the end.
+        // If a source may no longer use the agent's cloud identity, the engine must close the sources that it has open.
+        // So prepare the version without sources first, and return the error at the end.
         let refusal = first.sources.iter().find_map(|source| source.identity_refusal(Access::Read));
         let sources = if refusal.is_some() { Vec::new() } else { self.backends(work, first, secrets)? };
         let fallbacks = if refusal.is_some() { Vec::new() } else { self.fallbacks(work, first, secrets) };
@@ -76,8 +78,8 @@ impl CacheTasks {
         let mut others = Vec::new();
         let mut problems = HashMap::new();
         for version in rest {
-            // A pinned version that equals the main one shares its backends. The engine tells places apart by their
-            // backends, and would otherwise treat a place as a fallback for itself.
+            // A pinned version that equals the main one shares its backends. The engine distinguishes sources by their
+            // backends, and would otherwise use a source as a fallback for itself.
             let is_same = (!version.sources.is_empty() || version.relayed.is_some())
                 && (&version.root, &version.sources, &version.relayed) == (&first.root, &first.sources, &first.relayed);
             let opened = if is_same { Ok(main.sources.clone()) } else { self.backends(work, version, secrets) };
@@ -104,6 +106,7 @@ impl CacheTasks {
             }
             prepared => prepared?,
         }
+        // Only versions that are prefetched, differ from the main one and have readable sources remain to be filled.
         others.retain(|other| {
             !other.on_demand && other.root != main.root && !problems.contains_key(&other.root.to_string())
         });
@@ -117,7 +120,7 @@ impl CacheTasks {
     }
 
     /// Returns the id of a probe and the version's sources to probe, if the hub wants to know whether the cluster
-    /// reaches them.
+    /// reaches them. Also returns `None` if the sources cannot be opened.
     fn to_probe(&self, work: &CacheWork, version: &PinnedVersion, secrets: &Secrets) -> Option<(String, Place)> {
         let id = work.probes.get(&place_id(&version.sources))?;
         let mounts = locate::mounts(&version.sources, secrets, &self.core.env.transfer).ok()?;
@@ -165,8 +168,8 @@ impl CacheTasks {
         Ok(vec![OpenMount { path: RelativePath::root(), backend: Arc::new(ReadOnly(backend)) }])
     }
 
-    /// Opens the places that a version is read from if its sources fail. Those that this agent cannot open are left
-    /// out.
+    /// Opens the alternative sources that a version is read from if its own fail. An alternative that this agent cannot
+    /// open is logged and left out.
     fn fallbacks(&self, work: &CacheWork, version: &PinnedVersion, secrets: &Secrets) -> Vec<Fallback> {
         let open = |sources: &[Endpoint]| -> Result<Vec<OpenMount>, WorkError> {
             let alone = Work::Cache(CacheWork { sources: sources.to_vec(), ..CacheWork::default() });
@@ -188,8 +191,8 @@ impl CacheTasks {
         opened
     }
 
-    /// Builds the engine's request for one version, without fallbacks. It is on demand if this machine does not cache,
-    /// or an external engine does.
+    /// Builds the engine's request for one version, without fallbacks. Prefetching is turned off if this machine does
+    /// not cache, or if an external engine caches the dataset.
     fn cache_request(
         &self,
         work: &CacheWork,
@@ -241,7 +244,8 @@ impl CacheTasks {
         Ok(())
     }
 
-    /// The engine's status, with the problems of pinned versions.
+    /// Returns the engine's status of a cache, and adds the recorded problem to each version that is not ready. A
+    /// permanent problem, other than lack of space, marks its version as failed.
     pub(in crate::reconciler) async fn cache_status(&self, uid: &str) -> Result<Option<CacheReport>, EngineError> {
         let mut status = self.engine.status(uid).await?;
         let problems = self.version_problems();

@@ -24,7 +24,7 @@ const WORKER_GRACE: Duration = Duration::from_secs(60);
 /// How often the cluster agent merges its nodes' reports.
 const MERGE_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The problem of work that waits for an engine.
+/// Builds the retryable problem that work reports while its cache engine is not ready.
 pub(crate) fn not_ready(message: String) -> Problem {
     Problem { reason: Reason::EngineNotReady, message, retrying: true }
 }
@@ -75,7 +75,7 @@ impl EngineTasks {
             let mut last_seen = HashMap::new();
             let mut topology = self.last_topology(id, work);
             let mut history = PodHistory::default();
-            let values: Vec<&str> = secrets.0.values().map(String::as_str).collect();
+            let secret_values: Vec<&str> = secrets.0.values().map(String::as_str).collect();
             if self.core.env.caches {
                 // Wait for this node's first state, so that the first report includes it. This cannot fail, because the
                 // sender outlives this future.
@@ -87,7 +87,7 @@ impl EngineTasks {
                 if self.core.env.is_cluster_agent {
                     self.coordinate(id, work, &mut report, &mut last_seen);
                     if let Some(pods) = self.engine_pods() {
-                        let restarts = Box::pin(pods.reconcile(work, &values, &mut report, &mut history)).await;
+                        let restarts = Box::pin(pods.reconcile(work, &secret_values, &mut report, &mut history)).await;
                         self.core.env.engines.count_restarts(&work.engine, restarts);
                     }
                     let is_worker = |name| report.topology.iter().any(|topology| topology.workers.contains(&name));
@@ -123,7 +123,10 @@ impl EngineTasks {
         }
     }
 
-    /// The topology that this agent last chose, which the hub may not have returned yet.
+    /// Returns the engine's workers and master as this agent last reported them, or else as the assignment has them.
+    ///
+    /// The report comes first because the assignment may lag behind. `None` on a node's agent, which does not choose
+    /// them.
     fn last_topology(&self, id: &str, work: &EngineWork) -> Option<Topology> {
         match self.core.ledger.last_report(id).map(|stored| stored.report) {
             _ if !self.core.env.is_cluster_agent => None,
@@ -132,7 +135,8 @@ impl EngineTasks {
         }
     }
 
-    /// Adds the reports of the other nodes to `report`, and chooses the engine's workers.
+    /// Adds the reports of the other nodes to `report`, and chooses the engine's workers. `last_seen` records since
+    /// when each disconnected worker has been absent.
     fn coordinate(
         &self,
         id: &str,
@@ -147,6 +151,7 @@ impl EngineTasks {
         ranked.sort_by_key(|node| !node.is_cluster_agent);
         let eligible: Vec<String> =
             ranked.into_iter().map(|node| node.name).filter(|name| find(name).is_some()).collect();
+        // A disconnected worker keeps its role for `WORKER_GRACE`, in case it returns.
         let mut topology = report.topology.clone().unwrap_or_default();
         last_seen.retain(|name, _| find(name).is_none() && topology.workers.contains(name));
         for absent in topology.workers.iter().filter(|name| find(name).is_none()) {
@@ -154,6 +159,7 @@ impl EngineTasks {
         }
         let may_return = |name: &str| last_seen.get(name).is_some_and(|at| at.elapsed() < WORKER_GRACE);
         topology.workers = topology.next_workers(&eligible, may_return, work.replicas() as usize);
+        // The first worker is the engine's master.
         if let Some(NodeReport { host, port, .. }) = topology.workers.first().and_then(|master| find(master)) {
             topology.master_host = host.clone();
             topology.master_port = *port;

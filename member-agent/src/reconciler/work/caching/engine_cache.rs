@@ -53,6 +53,7 @@ impl CacheTasks {
         let mut state = self.core.env.engines.watch(uid);
         let mut last = None;
         loop {
+            // Publish a report whenever the usage or the phase has changed.
             let usage = state.borrow_and_update().usage.clone();
             let medium = if has_objects { "MEM" } else { "SSD" }.to_owned();
             let nodes = usage.iter().map(|usage| {
@@ -89,7 +90,8 @@ impl CacheTasks {
         }
     }
 
-    /// Loads this worker's part of the paths, or of the whole dataset if there are none.
+    /// Loads this worker's part of `paths` (or of the whole dataset, if there are none) into an external engine's
+    /// cache. If the data does not fit, `without_space` in the result says why.
     pub(in crate::reconciler) async fn load_engine(
         &self,
         uid: &str,
@@ -105,6 +107,7 @@ impl CacheTasks {
         };
         let mut attachment = self.core.env.engines.attach(uid);
         let serving = attachment.ready().await.map_err(|why| WorkError::Problem(not_ready(why)))?;
+        // In a distributed engine, the workers divide the files by their rank. Otherwise this worker loads them all.
         let (share, shares) = match external.workers.iter().position(|worker| *worker == self.core.env.node) {
             Some(rank) if definition.distributed => (rank as u64, external.workers.len() as u64),
             _ => (0, 1),
@@ -113,8 +116,8 @@ impl CacheTasks {
         prefetch.run(Pass::Count, progress).await?;
         let needed = progress.borrow().bytes_total;
         let capacity = attachment.state.borrow().usage.as_ref().map_or(0, |usage| usage.capacity_bytes);
-        // The cache is too small. A capacity of zero means that it is unknown.
-        if (1..needed).contains(&capacity) {
+        // Stop if the cache is too small. A capacity of zero is unknown, and does not count as too small.
+        if capacity > 0 && capacity < needed {
             let [needed, capacity] = [needed, capacity].map(human_bytes);
             let message = format!("a worker would cache {needed}, but the runtime's tieredstore gives it {capacity}");
             return Ok(PrefetchProgress { without_space: Some(message), ..progress.borrow().clone() });
@@ -140,7 +143,7 @@ impl CacheTasks {
 /// Calls `read` with the number of each pass until the engine reports `needed` cached bytes. An engine may skip caching
 /// when its disk is slower than the source, so this repeats while the cache grows.
 ///
-/// Returns the cached bytes if they stay below `needed`.
+/// Returns `None` on success, or the number of cached bytes if it stays below `needed`.
 async fn read_until_cached<E, F: Future<Output = Result<(), E>>>(
     state: &mut watch::Receiver<State>,
     needed: u64,

@@ -17,7 +17,7 @@ use crate::reconciler::work::WorkError;
 use crate::reconciler::work::tasks::MountTasks;
 
 impl MountTasks {
-    /// Maintains the mount and reports status changes until cancelled.
+    /// Mounts a dataset that an external engine serves, and reports status changes until cancelled.
     pub(crate) async fn mount_engine(&self, id: &str, generation: u64, work: &MountWork) -> Result<Report, WorkError> {
         super::mount::check_privileges(work)?;
         let engines = &self.core.env.engines;
@@ -35,6 +35,7 @@ impl MountTasks {
         let mut last = None;
         loop {
             let serving = attachment.state.borrow_and_update().serving.clone();
+            // When the engine starts serving, or serves in a new way, point the directory at its socket or its mount.
             if let Some(serving) = serving.as_ref().ok().filter(|serving| current.as_ref() != Some(*serving)) {
                 if serving.access == Access::Socket {
                     let failed = |source| mounts::Error::Directory { directory: work.directory.clone(), source };
@@ -57,6 +58,7 @@ impl MountTasks {
                 }
                 current = Some(serving.clone());
             }
+            // Publish the status if it has changed. An engine that serves a socket has no mount process to ask.
             let mut report = match &mut mount {
                 Some(state) => {
                     MountReport { writable: !read_only, ..report::mount(&work.root, &state.borrow_and_update()) }
@@ -68,6 +70,7 @@ impl MountTasks {
                 self.core.publish(id, generation, Report::Mount(report.clone())).await?;
                 last = Some(report);
             }
+            // Wait for a change of the engine, or of the mount if there is one.
             let changed = tokio::select! {
                 changed = attachment.state.changed() => changed,
                 Some(changed) = async { Some(mount.as_mut()?.changed().await) } => changed,

@@ -80,6 +80,7 @@ impl MountTasks {
         check_privileges(work)?;
         let directory = self.mount_point(work).await?;
         self.restore_placeholder(id, work).await?;
+        // A read-only mount shows one version of the dataset. A writable mount works directly on the sources.
         let content = if work.write_targets.is_empty() {
             let root = work.root.parse()?;
             blocks::pull(&self.core.link, &self.core.blocks, root).await?;
@@ -108,6 +109,7 @@ impl MountTasks {
             let for_all = !has_owners && mounts::is_job_mount(&work.directory).await?;
             MountContent::WriteTargets { targets, staging: self.mounts.staging(&work.mount), for_all }
         };
+        // Hand the mount to its supervisor, and publish every change of its state.
         let desired = DesiredMount {
             volume: None,
             id: work.mount.clone(),
@@ -157,7 +159,8 @@ impl MountTasks {
         self.core.env.is_cluster_agent && !work.node.is_empty() && work.node != self.core.env.node
     }
 
-    /// Forwards a node's mount status until cancelled.
+    /// Publishes the status of a mount that runs on another node, until cancelled. If the node has sent no report, the
+    /// status says whether it is disconnected or too old for the work.
     pub(crate) async fn mount_elsewhere(
         &self,
         id: &str,

@@ -37,8 +37,8 @@ fn waiting(Restores { pending, pending_bytes, queued, .. }: Restores, pause: Dur
     Problem { reason: Reason::Restoring, message, retrying: true }
 }
 
-/// Adds up the changes of the `earlier` rounds and of the `last` one. The last round has counted the files that earlier
-/// rounds copied as unchanged, so they are subtracted there.
+/// Adds up the changes of the `earlier` rounds of a pass and of the `last` one. The last round counts the files that
+/// earlier rounds copied as unchanged, so these are subtracted from `unchanged`.
 fn combined(earlier: Changes, last: Changes) -> Changes {
     Changes {
         added: earlier.added + last.added,
@@ -85,11 +85,13 @@ impl CopyTasks {
                     .await
                     .ok_or(WorkError::Cancelled)??;
             }
+            // A round is futile if it changed nothing although no object is still being restored.
             let restores = result.restores;
             futile_rounds = if restores.pending == 0 && result.changes.is_empty() { futile_rounds + 1 } else { 0 };
             if result.stopped_by.is_some() {
                 return Ok(report);
             }
+            // Add the earlier rounds to the result, and finish if no archived object is left or the rounds stay futile.
             result.changes = earlier_changes.map_or(result.changes, |earlier| combined(earlier, result.changes));
             result.account.iter_mut().for_each(|account| account.record(&result.changes));
             if restores.pending + restores.readable == 0 || futile_rounds >= MAX_FUTILE_ROUNDS {
@@ -97,6 +99,7 @@ impl CopyTasks {
             }
             earlier_changes = Some(result.changes);
             let mut pause = MIN_PAUSE;
+            // While the store is restoring, report that, and pause for a quarter of the pass's age.
             if restores.pending > 0 {
                 pause = (jiff::Timestamp::now().duration_since(pass.assigned).unsigned_abs() / 4)
                     .clamp(MIN_PAUSE, MAX_PAUSE);

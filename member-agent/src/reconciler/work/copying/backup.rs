@@ -45,7 +45,7 @@ impl BackupTasks {
         secrets: &Secrets,
         cancel: &CancellationToken,
     ) -> Result<Report, WorkError> {
-        let repository = target(&work.repository, secrets, &self.core.env.transfer)?;
+        let repository = repository_target(&work.repository, secrets, &self.core.env.transfer)?;
         let source_root = self.core.pulled(work.root.as_deref()).await?;
         let job = Save {
             id: work.operation.clone(),
@@ -61,6 +61,7 @@ impl BackupTasks {
             expects_files: work.expects_files,
             memory: Some(self.copies.memory.bytes_per_copy()),
         };
+        // Save the snapshot, and publish the progress at every tick.
         let meter = Arc::new(Meter::default());
         let started = Instant::now();
         let saving = async {
@@ -79,6 +80,7 @@ impl BackupTasks {
                 }
             }
         };
+        // Send the hub the report on single files, and describe the snapshot.
         blocks::push_report(&self.core.link, &self.core.blocks, &saved.files).await?;
         let store = self.core.blocks.clone();
         let root = saved.root;
@@ -91,6 +93,7 @@ impl BackupTasks {
             ..WrittenSnapshot::default()
         };
         self.check_and_prune(work, repository, &mut written, cancel).await?;
+        // The final progress shows everything as done.
         let totals = report::totals(saved.totals);
         let mut progress = progress(&meter, started);
         progress.files_done = totals.files;
@@ -119,6 +122,7 @@ impl BackupTasks {
             }
         }
         if let Some(keep) = work.retention.clone() {
+            // If a check was requested, prune only if it ran and found no problems.
             if work.check && written.check_problems.as_ref().is_none_or(|problems| !problems.is_empty()) {
                 let separator = if written.remark.is_empty() { "" } else { "; " };
                 written.remark += &format!("{separator}retention was not applied");
@@ -151,7 +155,7 @@ impl BackupTasks {
         let location = work.copy.sources.first().ok_or(WorkError::Cancelled)?;
         let job = Restore {
             id: work.copy.operation.clone(),
-            repository: target(location, secrets, &self.core.env.transfer)?,
+            repository: repository_target(location, secrets, &self.core.env.transfer)?,
             snapshot: work.snapshot.clone(),
             dataset: Dataset { namespace: work.origin.0.clone(), name: work.origin.1.clone() },
             namespaces: work.namespaces.clone(),
@@ -195,7 +199,7 @@ impl BackupTasks {
         secrets: &Secrets,
         cancel: &CancellationToken,
     ) -> Result<Report, WorkError> {
-        let location = target(&work.endpoint, secrets, &self.core.env.transfer)?;
+        let location = repository_target(&work.endpoint, secrets, &self.core.env.transfer)?;
         let task = work.task.clone();
         if let RepositoryTask::List { create: true } = task {
             self.copies
@@ -243,7 +247,7 @@ fn without_digests(root: Root, blocks: &BlockStore) -> Option<Root> {
 }
 
 /// Resolves a repository's location and password.
-fn target(endpoint: &Endpoint, secrets: &Secrets, context: &TransferContext) -> Result<Target, WorkError> {
+fn repository_target(endpoint: &Endpoint, secrets: &Secrets, context: &TransferContext) -> Result<Target, WorkError> {
     let mut location = locate::location(endpoint, secrets, context)?;
     let password = location.secrets.remove(REPOSITORY_PASSWORD).unwrap_or_else(|| SecretString::from(""));
     let untrimmed_password = location.secrets.remove(fluvial_model::dialect::UNTRIMMED_PASSWORD);
@@ -263,6 +267,7 @@ async fn with_repository<T: Send + 'static>(
     blocking(move || call(&Repository::open(&target, &handle, cancel)?)).await
 }
 
+/// Runs a repository call on a blocking thread. If the thread does not complete, the call counts as cancelled.
 async fn blocking<T: Send + 'static>(
     call: impl FnOnce() -> Result<T, BackupError> + Send + 'static,
 ) -> Result<T, BackupError> {
@@ -270,6 +275,7 @@ async fn blocking<T: Send + 'static>(
     fluvial_runtime::spawn_blocking(call).await.map_err(cancelled)?
 }
 
+/// Converts the API's retention policy to that of the backup crate.
 fn retention(keep: &Retention) -> fluvial_backup::Retention {
     fluvial_backup::Retention {
         last: keep.keep_last,

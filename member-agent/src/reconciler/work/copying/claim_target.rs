@@ -1,4 +1,4 @@
-//! Opens a claim as the target of a sync, and gives it up when its application needs it.
+//! Opens a PersistentVolumeClaim (PVC) as the target of a sync, and releases it when its application needs it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,13 +18,14 @@ use crate::reconciler::work::tasks::CopyTasks;
 /// How long one attempt waits for a pod that is starting.
 const START_TIMEOUT: Duration = Duration::from_mins(2);
 const START_POLL: Duration = Duration::from_secs(1);
-/// How long the removal of unfinished files may keep the claim from its application.
+/// The longest time spent on removing unfinished files, during which the application cannot have its PVC back.
 const ABORT_TIMEOUT: Duration = Duration::from_secs(10);
-/// The pause between two checks of whether a running sync may keep its claim.
+/// The pause between two checks of whether a running sync may still write to its target PVC.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 impl CopyTasks {
-    /// Starts the pod that mounts the claim, and waits until it has connected.
+    /// Starts the pod that mounts the target PVC, waits until it has connected, and returns a backend that writes
+    /// through that pod.
     pub(crate) async fn open_claim(&self, work: &MigrateWork) -> Result<Arc<dyn StorageBackend>, WorkError> {
         let uri = &work.target.uri;
         let Some(kubernetes) = &self.core.env.kubernetes else {
@@ -45,7 +46,8 @@ impl CopyTasks {
         Err(WorkError::Problem(Problem { reason: Reason::NotWritable, message, retrying: true }))
     }
 
-    /// Runs a pass. If its target is a claim, the pass fails as soon as the claim may no longer be written.
+    /// Runs a pass. If its target is a PVC, the pass fails as soon as the PVC may no longer be written. Unless the pass
+    /// will be resumed, the pod that mounts the PVC is then removed.
     pub(crate) async fn while_claim_is_free<T>(
         &self,
         work: &MigrateWork,
@@ -68,7 +70,7 @@ impl CopyTasks {
             ended = pass => ended,
             problem = Box::pin(lost) => Err(WorkError::Problem(problem)),
         };
-        // Release the claim now, since the hub may not unassign the work for a long time. If this fails, the cleanup of
+        // Release the PVC now, since the hub may not unassign the work for a long time. If this fails, the cleanup of
         // the work tries again.
         let continues = matches!(ended, Err(WorkError::Cancelled | WorkError::Problem(Problem { retrying: true, .. })));
         if !continues {
@@ -77,8 +79,8 @@ impl CopyTasks {
         ended
     }
 
-    /// Removes the unfinished files of a sync that has ended, if its pod still runs. Otherwise the next sync removes
-    /// them.
+    /// Removes the unfinished files of an ended sync from its target PVC, if the pod that mounts the PVC still runs.
+    /// Otherwise the next sync removes them.
     pub(crate) async fn abort_claim_uploads(&self, work: &MigrateWork, job: &str) {
         let export = receiver::export(work);
         if let Some((_, channel)) = self.core.env.share.exporter_of(&format!("{}/{export}", work.dataset.namespace)) {
@@ -87,7 +89,7 @@ impl CopyTasks {
         }
     }
 
-    /// Stops the pod of a sync to a claim.
+    /// Releases a sync's target PVC by removing the pod that mounts it.
     pub(crate) async fn release_claim(&self, work: &MigrateWork) -> Result<(), WorkError> {
         let Some(kubernetes) = &self.core.env.kubernetes else { return Ok(()) };
         kubernetes.remove_receiver(work).await.map_err(WorkError::Problem)

@@ -14,7 +14,8 @@ use crate::state::blocks;
 use crate::state::ledger::Secrets;
 
 impl CopyTasks {
-    /// Reports how the sources differ from the version that was copied. `job` is the mirror's name in the journal.
+    /// Reports how the sources differ from the version that was copied. `job` is the name under which the journal
+    /// records the copy.
     pub(crate) async fn compare_sources(
         &self,
         work: &MigrateWork,

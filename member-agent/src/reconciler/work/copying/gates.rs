@@ -1,4 +1,5 @@
-//! The gate of a target, which checks the preconditions before work changes the target, and the work on claims.
+//! Builds the *gate* of a target: the check that must pass before work changes the target. Also verifies the claims
+//! that record who owns a copy.
 
 use fluvial_model::manifest::Root;
 use fluvial_model::protocol::desired::{ClaimWork, DescribeWork, Endpoint, MigrateWork};
@@ -16,7 +17,8 @@ use crate::reconciler::work::tasks::CopyTasks;
 use crate::state::ledger::Secrets;
 use crate::state::{blocks, locate};
 
-/// The ways in which the gate can check a nearby place for overlap: by opening it, by its name, or both.
+/// Returns the ways to test whether another location overlaps a copy's target: by opening the location, by comparing
+/// its name, or both.
 fn reaches(nearby: &preconditions::NearbyPlace, secrets: &Secrets, context: &TransferContext) -> Vec<Reach> {
     let opened = nearby
         .endpoint
@@ -28,8 +30,8 @@ fn reaches(nearby: &preconditions::NearbyPlace, secrets: &Secrets, context: &Tra
     opened.map(Reach::Open).into_iter().chain(named.map(Reach::Named)).collect()
 }
 
-/// The preconditions for a pass from an older hub, which sends none: the pass must not write into the folders that it
-/// reads.
+/// Builds the preconditions for a pass from an older hub, which sends none. A pass that updates a copy in place must
+/// not write into the folders that it reads.
 fn default_preconditions(work: &MigrateWork) -> Preconditions {
     let folders =
         work.sources.iter().filter(|source| source.uri.is_folder() && !source.is_home && work.relay.is_none());
@@ -43,8 +45,10 @@ fn default_preconditions(work: &MigrateWork) -> Preconditions {
 }
 
 impl CopyTasks {
-    /// Builds the gate for changes to `target`. With preconditions, it checks for overlap with the nearby places, and
-    /// checks the claim if there is one.
+    /// Builds the gate, the check that must pass before `target` is changed.
+    ///
+    /// With preconditions, it checks that the target overlaps none of the listed locations, and verifies its ownership
+    /// claim if there is one.
     pub(crate) fn gate(&self, target: Location, preconditions: Option<&Preconditions>, secrets: &Secrets) -> Gate {
         let Some(preconditions) = preconditions else { return Gate::new(target) };
         let nearby_places = preconditions.nearby_places.iter().flat_map(|nearby| {
@@ -59,13 +63,16 @@ impl CopyTasks {
         }
     }
 
+    /// Builds the check that must pass before a copy changes its target, from the hub's preconditions or the default
+    /// ones.
     pub(crate) fn gate_of_pass(&self, work: &MigrateWork, secrets: &Secrets) -> Result<Gate, WorkError> {
         let preconditions = work.preconditions.as_deref().cloned().unwrap_or_else(|| default_preconditions(work));
         Ok(self.gate(locate::location(&work.target, secrets, &self.core.env.transfer)?, Some(&preconditions), secrets))
     }
 
-    /// Compares a copy's claim with what the hub expects, and reports the outcome. Depending on the work, it also
-    /// updates the copy's description, or only checks that the copy may be removed.
+    /// Compares a copy's claim (the stored record of its owner) with what the hub expects, and reports the outcome.
+    ///
+    /// Depending on the work, it also updates the copy's description, or only checks that the copy may be removed.
     pub(crate) async fn claim(&self, work: &ClaimWork, secrets: &Secrets) -> Result<Report, WorkError> {
         let gate = self.gate(
             locate::location(&work.target, secrets, &self.core.env.transfer)?,

@@ -38,14 +38,18 @@ const PAGE_BYTES: usize = 256 << 10;
 const PAGE_TIME: Duration = Duration::from_secs(5);
 /// How long an inventory waits for the hub to ask for its next page.
 const IDLE_TIMEOUT: Duration = Duration::from_mins(2);
-/// How many of a copy's series of descriptions are tried, and how many tags of its claim are passed to the hub.
+/// The maximum number of series (sequences of entries that make up a copy's stored description) that are tried for one
+/// copy.
 const MAX_SERIES: usize = 3;
+/// The maximum number of tags in a copy's claim that are passed to the hub.
 const MAX_TAGS: usize = 1000;
 
+/// Builds a permanent problem, which is not retried.
 pub(crate) fn problem(reason: Reason, message: &str) -> Problem {
     Problem { reason, message: message.to_owned(), retrying: false }
 }
 
+/// Converts an error to the problem that the hub receives. A cancellation is reported as a shutdown of the agent.
 pub(crate) fn into_problem(error: impl Into<WorkError>) -> Problem {
     match error.into() {
         WorkError::Problem(problem) => problem,
@@ -68,6 +72,7 @@ impl Requests {
             None if number == 0 => self.begin_inventory(request).await?,
             None => return Err(problem(Reason::Expired, "the inventory was interrupted: run the command again")),
         };
+        // Collect copies until the page is full, its time is up, or the inventory has ended.
         let mut page = InventoryPage::default();
         let mut bytes = 0;
         let deadline = Instant::now() + PAGE_TIME;
@@ -130,8 +135,10 @@ impl Requests {
         Ok(found)
     }
 
-    /// Reads a copy's claim, and the first series of its descriptions that is valid. A failure is returned as part of
-    /// the result, so that the inventory continues.
+    /// Reads a copy's claim (the record of its owner) and its description, falling back to older series of descriptions
+    /// if one is invalid.
+    ///
+    /// A failure is returned as part of the result, so that the inventory continues.
     async fn inspect_copy(&self, storage: &Location, candidate: Candidate, dry_run: bool) -> FoundCopy {
         let path = candidate.path.clone().unwrap_or_else(|| format!("(description {})", candidate.key));
         let (mut claim, series) = match candidate.inspect(storage).await {
@@ -160,8 +167,11 @@ impl Requests {
         FoundCopy { path, claim, contents: Err(why) }
     }
 
-    /// Reads and checks one series of a copy's description. Its blocks go into a scratch store, so that blocks which
-    /// this agent happens to have cannot make an incomplete manifest look complete.
+    /// Reads one series (stored history) of a copy's description, checks it against the copy's files, and uploads its
+    /// manifests to the hub unless this is a dry run.
+    ///
+    /// Its blocks go into a scratch store, so that blocks which this agent happens to have cannot make an incomplete
+    /// manifest look complete.
     async fn read_series(
         &self,
         storage: &Location,
@@ -185,6 +195,7 @@ impl Requests {
         {
             return Err("its description is that of another copy".to_owned());
         }
+        // Check that the manifests are complete, and have the totals that the description states.
         let names = described.roots();
         let roots: Vec<Root> = names.iter().filter_map(|root| root.parse().ok()).collect();
         let to_check = roots.clone();
@@ -196,6 +207,8 @@ impl Requests {
             .zip(totals)
             .try_for_each(|(root, totals)| described.check_totals(root, totals))
             .map_err(invalid)?;
+        // Compare the files in the Storage with the manifests: first the current version's, then those of kept
+        // versions.
         let Some((root, kept)) = roots.split_first() else { return Err(invalid("it has no manifest".to_owned())) };
         let place = (described.copy.path.as_str(), described.copy.area.as_str());
         let findings = Box::pin(inventory::compare(storage, place, *root, kept, &store)).await.map_err(failed)?;

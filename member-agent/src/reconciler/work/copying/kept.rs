@@ -16,7 +16,10 @@ use crate::state::ledger::Secrets;
 use crate::state::{blocks, locate};
 
 impl CopyTasks {
-    /// The versions that a pass to `target` must keep or check. Their manifests are pulled from the hub.
+    /// Returns the earlier versions that a pass to `target` must keep or check, with the directory that stores them, or
+    /// `None` if the pass keeps none.
+    ///
+    /// Their manifests are pulled from the hub. `is_partial` says whether the pass covers only a few changed paths.
     pub(crate) async fn kept_by(
         &self,
         work: &MigrateWork,
@@ -42,6 +45,7 @@ impl CopyTasks {
         };
         // Probe first, so that an unreachable source is not mistaken for one that has lost the files.
         source.backend.probe(Access::Read).await?;
+        // Check the target's preconditions, which yields the permit to write into the directory of kept versions.
         let permit = self.gate_of_pass(work, secrets)?.open(Intent::Change).await?.for_area(&area.uri);
         let mut inventory = Inventory::default();
         for root in roots {
@@ -56,7 +60,8 @@ impl CopyTasks {
         }))
     }
 
-    /// Finds the candidate versions whose files are all in the copy's current version. It reads only manifests.
+    /// Finds the candidate versions whose files are all in the copy's current version, and reports each with a manifest
+    /// that has digests. It reads only manifests.
     async fn find_covered(&self, work: &KeepWork) -> Result<Report, WorkError> {
         let _permit = self.core.scan_permits.take(&work.dataset.namespace).await;
         let base = work.root.parse()?;
@@ -75,7 +80,9 @@ impl CopyTasks {
     }
 
     /// Maintains the directory of kept versions beside a copy: imports missing files, collects garbage, and reports
-    /// what it holds. Work with candidates only runs `find_covered`.
+    /// what it holds.
+    ///
+    /// If the work lists candidate versions, it only reports which of them the copy already covers.
     pub(crate) async fn maintain_area(&self, work: &KeepWork, secrets: &Secrets) -> Result<Report, WorkError> {
         if !work.candidates.is_empty() {
             return self.find_covered(work).await;
@@ -96,7 +103,8 @@ impl CopyTasks {
         // Only maintenance that imports files takes a copy's permit.
         let permits = if imports.is_empty() { &self.core.scan_permits } else { &self.copy_permits };
         let _permit = permits.take(&work.dataset.namespace).await;
-        // The directory of kept versions (`area`) has no claim of its own, so the gate checks the claim of its copy.
+        // The directory of kept versions (`area`) has no ownership claim of its own, so the claim of its copy is
+        // checked.
         let claim = work.preconditions.as_ref().and_then(|preconditions| preconditions.claim.as_ref());
         let copy = claim.and_then(|(storage, token)| storage.join(&token.claim.path).ok());
         let copy = Location { uri: copy.map_or_else(|| area.uri.clone(), |uri| uri.to_string()), ..area.clone() };

@@ -36,7 +36,8 @@ use crate::state::journal_backups::Backup;
 use crate::state::ledger::Secrets;
 use crate::state::{blocks, locate};
 
-/// The name of a mirror's job in the journal. All operations on that mirror share the job.
+/// Returns the name under which the journal records a mirror (a copy that syncs update in place). All operations on
+/// that mirror share this job.
 pub(crate) fn mirror_job(dataset: &DatasetKey, target: &Endpoint) -> String {
     format!("{}{} {}", mirror_jobs(dataset), target.uri, target.server())
 }
@@ -46,6 +47,7 @@ pub(crate) fn mirror_jobs(dataset: &DatasetKey) -> String {
     format!("mirror {} ", dataset.uid)
 }
 
+/// The name of the journal's job for an operation that only checks a copy.
 fn check_job(work: &MigrateWork) -> String {
     format!("check {}", work.operation)
 }
@@ -59,6 +61,7 @@ fn job_id(work: &MigrateWork) -> String {
     }
 }
 
+/// Copies the options of a pass into the job that the transfer crate runs.
 fn apply_options(pass: &Pass, job: &mut CopyJob) {
     // The pattern has no `..`, so that the compiler asks about every new field: either apply it to the job here, or
     // list it as one that other code reads.
@@ -101,7 +104,7 @@ fn apply_options(pass: &Pass, job: &mut CopyJob) {
 }
 
 /// Advice on what a user can do about a full target. It starts with a separator, to be appended to a message.
-fn way_to_space(work: &MigrateWork) -> &'static str {
+fn advice_for_full_target(work: &MigrateWork) -> &'static str {
     match work.task() {
         Task::Create | Task::Continue => ", and cancelling it removes what was copied",
         Task::Mirror { rules, .. } => match (rules.delete_before || rules.no_delete, work.keep().is_some()) {
@@ -125,8 +128,9 @@ pub(crate) fn copy_of(stored: &StoredReport) -> Option<&MigrateReport> {
     }
 }
 
-/// Whether the current attempt has made more progress than the attempt that failed.
-fn has_passed(failed: &kinds::Progress, phase: MigratePhase, now: &kinds::Progress) -> bool {
+/// Whether the current attempt has got further than the attempt that failed: it has copied more, or has finished a
+/// listing that the failed one did not.
+fn is_past_failure(failed: &kinds::Progress, phase: MigratePhase, now: &kinds::Progress) -> bool {
     let has_listed = failed.files_total == 0 && phase != MigratePhase::Planning;
     has_listed || now.bytes_done > failed.bytes_done || now.files_done > failed.files_done
 }
@@ -148,8 +152,10 @@ pub(crate) async fn await_allowance<T>(
 }
 
 impl CopyTasks {
-    /// Limits reads from the sources to the operation's rate allocation on its Link, and to its own limit. A relay
-    /// applies the limit itself, to the bytes after compression.
+    /// Wraps the sources in a rate limit, and returns them with that limit.
+    ///
+    /// The rate is the lower of the operation's share of its Link and its own limit. A relay applies the rate itself,
+    /// to the bytes after compression.
     pub(crate) async fn limited(&self, work: &MigrateWork, sources: Vec<OpenMount>) -> (Vec<OpenMount>, Arc<Limit>) {
         let rate = self.rates.of(&work.operation).await;
         let own = work.bytes_per_second();
@@ -165,7 +171,8 @@ impl CopyTasks {
         (sources.into_iter().map(limited).collect(), limit)
     }
 
-    /// Runs one pass: builds its job, runs the job when a permit is free, and reports the result.
+    /// Runs one pass of a copy: builds its job, runs the job when a concurrency permit is free, and reports the result.
+    /// If the work asks for a comparison of the sources, it does only that.
     pub(crate) async fn migrate(
         &self,
         id: &str,
@@ -179,9 +186,11 @@ impl CopyTasks {
             let compared = cancel.run_until_cancelled(self.compare_sources(work, comparison, job_id(work), secrets));
             return Box::pin(compared).await.ok_or(WorkError::Cancelled)?;
         }
-        // This needs only manifests, so a pass that would replace too much fails before it touches either end.
+        // Refuse a pass that would replace too many files. The check needs only manifests, so it runs before the source
+        // or the target is touched.
         Box::pin(self.check_replacements(work)).await?;
 
+        // Open the sources, and build the job and the check of its target.
         let target = locate::location(&work.target, secrets, &self.core.env.transfer)?;
         let (mounts, sources) = self.sources(work, secrets)?;
         let mut job = self.new_job(work, mounts, target).await?;
@@ -199,6 +208,7 @@ impl CopyTasks {
         self.configure(work, &mut job);
         let target_backend = if job.is_volume { Box::pin(self.open_claim(work)).await? } else { job.open_target()? };
 
+        // Set up progress and cancellation. The sources are watched for an outage only if the hub has a fallback.
         let progress = watch::Sender::new(Progress::default());
         let changes = progress.subscribe();
         let stop = cancel.child_token();
@@ -209,6 +219,7 @@ impl CopyTasks {
         context.restored = restored.clone();
         context.max_size = work.allowance.as_ref().map(|allowance| allowance.bytes);
 
+        // The copy waits for a permit, applies the rate limits, and then transfers the files.
         let copy = async {
             // A dry run only lists, so it takes a scan's permit and does not queue behind copies.
             let permits = if job.dry_run { &self.core.scan_permits } else { &self.copy_permits };
@@ -245,12 +256,13 @@ impl CopyTasks {
         blocks::push(&self.core.link, &self.core.blocks, copied.root, &work.dataset.namespace).await?;
         blocks::push_report(&self.core.link, &self.core.blocks, &copied.files).await?;
         let progress = report::progress(&changes.borrow());
-        let mut report = self.result(work, &copied, progress);
+        let mut report = self.final_report(work, &copied, progress);
         self.add_source_folders(work, &mut report).await;
         Ok(with_pass_number(report))
     }
 
-    /// Applies the settings of the work that need no request to the hub or to a store.
+    /// Copies the work's settings, such as verification, memory and streams, into the job. It makes no request to the
+    /// hub or to a store.
     fn configure(&self, work: &MigrateWork, job: &mut CopyJob) {
         let parent = job.target.uri.rsplit_once('/').map_or("", |(parent, _)| parent);
         job.series = Some(format!("{} {parent}", work.dataset.uid));
@@ -272,7 +284,8 @@ impl CopyTasks {
         }
     }
 
-    /// Adds the sources' folders to a pass's result, if this agent has read the dataset's own sources directly.
+    /// Records in a pass's result which folders its sources were found at, if this agent has read the dataset's own
+    /// sources directly.
     async fn add_source_folders(&self, work: &MigrateWork, report: &mut MigrateReport) {
         if let Some(result) = &mut report.result
             && work.root.is_none()
@@ -284,7 +297,8 @@ impl CopyTasks {
         }
     }
 
-    /// The job of a pass, with its mode. The manifests that the job compares with are pulled from the hub.
+    /// Builds the job of a pass: the version to copy, its filters and umask, and its mode (create, continue, mirror or
+    /// check). The manifests that it needs are pulled from the hub.
     async fn new_job(
         &self,
         work: &MigrateWork,
@@ -295,11 +309,13 @@ impl CopyTasks {
         job.source_root = self.core.pulled(work.root.as_deref()).await?;
         job.reads_earlier_version =
             work.sources.iter().filter_map(|source| source.version.as_ref()).any(|kept| !kept.is_present);
+        // If the work names a report of lost files, copy the version without those files.
         if let Some((version, report)) = job.source_root.zip(self.core.pulled(work.without_lost()).await?) {
             let blocks = self.core.blocks.clone();
             let rest = fluvial_runtime::spawn_blocking(move || kept::without_lost(version, report, &blocks)).await;
             job.source_root = Some(rest.map_err(|_| WorkError::Cancelled)??);
         }
+        // A sync that keeps running saves its listings, so that a pass can list only the prefixes that have changed.
         if let Some(follows) = work.pass.as_ref().and_then(|pass| pass.follows.as_ref()) {
             job.keeps_listings = true;
             job.changed_prefixes = follows.prefixes.clone();
@@ -309,6 +325,7 @@ impl CopyTasks {
             let path = locate::path(path).map_err(|error| WorkError::new(Reason::Invalid, &error, false))?;
             job.filters.push((path, filter.clone()));
         }
+        // Prefer the umask that the work names, and then this process's own.
         let own_umask = || umask_in_status(&std::fs::read_to_string("/proc/self/status").ok()?);
         job.umask = work.location().and_then(|location| location.umask).or_else(own_umask).unwrap_or(job.umask);
         job.mode = match work.task() {
@@ -324,11 +341,12 @@ impl CopyTasks {
     }
 
     /// The final report of a pass that has finished, or has stopped at a limit.
-    fn result(&self, work: &MigrateWork, copied: &CopyReport, progress: kinds::Progress) -> MigrateReport {
+    fn final_report(&self, work: &MigrateWork, copied: &CopyReport, progress: kinds::Progress) -> MigrateReport {
         let mut report = report::copied(copied, &work.target);
         if let Some(result) = &mut report.result
             && work.updates_mirror()
         {
+            // Report which of Fluvial's reserved directory names exist at the top of the copy.
             let is_copied = |name: &&str| {
                 let found =
                     RelativePath::parse(name).map(|path| lookup(copied.root, &path, &self.core.blocks.getter()));
@@ -336,6 +354,8 @@ impl CopyTasks {
             };
             result.reserved = cutover::RESERVED.into_iter().filter(is_copied).map(str::to_owned).collect();
         }
+        // A pass that returns no root for its listing reports no version. In that case, or if the copy is incomplete,
+        // report the measured progress instead of the version's totals.
         let has_no_version = work.pass.is_some() && copied.listed_root.is_none();
         if has_no_version {
             report.version = None;
@@ -374,10 +394,11 @@ impl CopyTasks {
         }
     }
 
-    /// Converts the error of a copy, and decides whether it is retried. A full target is retried. So is access that is
-    /// lost in the middle of a copy, because failing would abandon the copied files without being able to remove them.
-    /// Credentials that never worked fail immediately, and so does a pass that updates a mirror in place, since it
-    /// loses nothing by failing.
+    /// Converts the error of a copy, and decides whether it is retried.
+    ///
+    /// A full target is retried. So is access that is lost in the middle of a copy, because failing would abandon the
+    /// copied files without being able to remove them. Credentials that never worked fail immediately, and so does a
+    /// pass that updates a mirror in place, since it loses nothing by failing.
     pub(crate) fn copy_error(&self, work: &MigrateWork, error: TransferError) -> WorkError {
         if let TransferError::TooLarge { bytes } = error
             && let Some(refusal) = work.allowance.as_ref().and_then(|allowance| allowance.refusal.as_ref())
@@ -385,6 +406,7 @@ impl CopyTasks {
             let message = format!("the copy would have {}, but {refusal}", human_bytes(bytes));
             return WorkError::Problem(Problem { reason: Reason::OverQuota, message, retrying: false });
         }
+        // Access is lost if credentials are refused, or if the target (not a source) denies a request.
         let lost_access = match &error {
             TransferError::CredentialsRefused { .. } => true,
             TransferError::Denied { backend, .. } | TransferError::Refused { backend, .. } => {
@@ -400,7 +422,7 @@ impl CopyTasks {
                 if !work.gives_up() {
                     problem.message.push_str("; it continues when there is space");
                 }
-                problem.message.push_str(way_to_space(work));
+                problem.message.push_str(advice_for_full_target(work));
                 WorkError::Problem(problem)
             }
             WorkError::Problem(mut problem)
@@ -441,10 +463,11 @@ impl CopyTasks {
                         let now = changes.borrow_and_update();
                         let phase = report::phase(now.phase);
                         let progress = report::progress(&now);
+                        // Report an outage first, or else the previous attempt's failure, or else skipped files.
                         let skipped = Problem { reason: Reason::Skipping, message: now.skipped.clone(), retrying: true };
                         let unreachable = |message| Problem { reason: Reason::Unreachable, message, retrying: true };
                         let problem = now.outage.clone().map_or(skipped, unreachable);
-                        failed.take_if(|last| has_passed(&last.progress, phase, &progress));
+                        failed.take_if(|last| is_past_failure(&last.progress, phase, &progress));
                         let problem = Some(problem).filter(|problem| !problem.message.is_empty());
                         let earlier = match &failed {
                             Some(last) if now.outage.is_none() => last.problem.clone(),
@@ -458,9 +481,11 @@ impl CopyTasks {
         }
     }
 
-    /// Ends a cancelled pass, removes a new copy that it has begun, and returns the report that says so.
+    /// Ends a cancelled pass, and returns a report with the phase `Discarded`. If the pass was creating a new copy, its
+    /// files are removed.
     pub(crate) async fn discard(&self, work: &MigrateWork, secrets: &Secrets) -> Result<MigrateReport, WorkError> {
-        self.release(work, secrets, false).await?;
+        let keeps_copy = false;
+        self.release(work, secrets, keeps_copy).await?;
         let discarded = MigrateReport::unfinished(MigratePhase::Discarded, kinds::Progress::default(), None);
         Ok(MigrateReport { pass: work.pass_number(), kept: self.keep_output(work), ..discarded })
     }
@@ -471,23 +496,24 @@ impl CopyTasks {
         // Ask the journal as well as the last report: the hub may have acted on a `Done` report that a later generation
         // has since replaced with a progress report.
         let is_done = |copy: &MigrateReport| copy.phase == MigratePhase::Done && copy.pass == work.pass_number();
-        let stays = last.as_ref().and_then(copy_of).is_some_and(is_done)
+        let keeps_copy = last.as_ref().and_then(copy_of).is_some_and(is_done)
             || (!work.cancel && (self.journal.is_done(&work.operation)? || self.journal.is_kept(&work.operation)?));
         // A copy that is finished or kept belongs to the dataset now, so the hub decides when to remove it. Its journal
         // stays, so that a repeat of the same operation can be answered.
-        self.release(work, secrets, stays).await?;
+        self.release(work, secrets, keeps_copy).await?;
         if let Some(kubernetes) = &self.core.env.kubernetes {
             kubernetes.forget_migration(&work.operation);
         }
         Ok(())
     }
 
-    /// Ends a pass permanently: aborts its unfinished uploads and, unless `stays` is set, removes a new copy.
-    async fn release(&self, work: &MigrateWork, secrets: &Secrets, stays: bool) -> Result<(), WorkError> {
+    /// Ends a pass permanently: aborts its unfinished uploads, deletes its temporary files and, unless `keeps_copy` is
+    /// set, removes a copy that it was creating.
+    async fn release(&self, work: &MigrateWork, secrets: &Secrets, keeps_copy: bool) -> Result<(), WorkError> {
         let job = job_id(work);
-        // A copy that a pass continues is already recorded on the hub, which removes it if necessary. So it is removed
-        // here only if the operation was cancelled.
-        let discards = !stays && (*work.task() == Task::Create || (*work.task() == Task::Continue && work.cancel));
+        // A pass that continues an earlier copy removes it only if the operation was cancelled. Otherwise the hub,
+        // which already has a record of that copy, decides whether to remove it.
+        let discards = !keeps_copy && (*work.task() == Task::Create || (*work.task() == Task::Continue && work.cancel));
         if work.target.uri.is_claim() {
             self.abort_claim_uploads(work, &job).await;
             self.release_claim(work).await?;
@@ -495,7 +521,8 @@ impl CopyTasks {
             self.clean_target(work, secrets, discards).await?;
         }
         clear_spool(&self.journal, &job);
-        // The agent is not notified when the dataset is deleted later, so nothing else would remove these files.
+        // Remove the mirror's saved listings now. The agent is not notified when the dataset is deleted later, so
+        // nothing else would remove them.
         if work.updates_mirror() {
             abandon_listings(&self.journal, &job);
         }
@@ -503,7 +530,7 @@ impl CopyTasks {
     }
 
     /// Aborts the job's unfinished uploads at the target. With `discards`, it removes what the job has copied instead,
-    /// and releases the claim.
+    /// and releases the ownership claim on the target.
     async fn clean_target(&self, work: &MigrateWork, secrets: &Secrets, discards: bool) -> Result<(), WorkError> {
         let mut secrets = secrets.clone();
         if let Some(kubernetes) = &self.core.env.kubernetes {
@@ -534,7 +561,7 @@ impl CopyTasks {
         cleaned.map_err(|error| self.copy_error(work, error))
     }
 
-    /// Removes a copy together with its kept versions, and releases its claim.
+    /// Removes a copy together with its kept versions, and releases the claim that records its owner.
     pub(crate) async fn remove(
         &self,
         work: &RemoveWork,

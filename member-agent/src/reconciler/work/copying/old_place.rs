@@ -24,8 +24,10 @@ const CONCURRENT_READS: usize = 16;
 /// How many directories get a warning of their own. The others share one warning.
 const NAMED: usize = 20;
 
-/// The ways in which a file may spell the locations of the work's sources. A source whose URI equals the target's is
-/// left out; that happens with a bucket of the same name at another provider.
+/// Builds the search patterns for the old location: the ways in which a metadata file may spell the work's sources.
+/// `None` if there is nothing to search for.
+///
+/// A source whose URI equals the target's is left out; that happens with a bucket of the same name at another provider.
 pub(crate) fn spellings(work: &MigrateWork) -> Option<OldPlace> {
     let moved = work.sources.iter().filter(|source| !source.path.is_empty() || source.uri != work.target.uri);
     OldPlace::new(moved.filter_map(|source| {
@@ -39,14 +41,18 @@ pub(crate) fn spellings(work: &MigrateWork) -> Option<OldPlace> {
     }))
 }
 
-/// Searches for the old location, and returns warnings for the user. `directories` has some of the metadata files of
-/// each directory. `unlisted` counts the metadata files that are not in it.
+/// Searches metadata files for the old location, within limits on files and bytes, and returns warnings for the user.
+///
+/// `directories` has a sample of the metadata files of each directory, and `unlisted` counts the files outside those
+/// samples.
 pub(crate) async fn search(
     old: &OldPlace,
     mounts: &[OpenMount],
     directories: BTreeMap<RelativePath, Vec<Listed>>,
     unlisted: u64,
 ) -> Result<Vec<String>, TransferError> {
+    // `reasons` says why each directory gets a warning. Some files are known from their names to hold an absolute path,
+    // so their directories need no search.
     let by_name = |row: &Listed| Some(format!("{}: {:?}", absolute_by_name(&row.path)?, row.path.as_str()));
     let mut reasons: BTreeMap<&RelativePath, String> =
         directories.iter().filter_map(|(directory, rows)| Some((directory, rows.iter().find_map(by_name)?))).collect();
@@ -106,6 +112,7 @@ async fn search_file(old: &OldPlace, mounts: &[OpenMount], row: &Listed) -> Resu
     }
 }
 
+/// A directory as messages show it, with `.` for the root.
 pub(crate) fn shown(directory: &RelativePath) -> &str {
     if directory.is_root() { "." } else { directory.as_str() }
 }
@@ -116,8 +123,8 @@ pub(crate) fn listed<'a>(directories: impl IntoIterator<Item = &'a RelativePath>
     first_paths(&all.into_iter().map(shown).collect::<Vec<_>>())
 }
 
-/// Words the warnings: one for each of the first directories in `named`, one for the rest of them, and one that counts
-/// the files that were not searched.
+/// Builds the warnings: one for each of the first `NAMED` directories in `named`, one for the rest of them, and one
+/// that counts the files that were not searched.
 fn warnings(named: &BTreeMap<&RelativePath, String>, unsearched: &[&RelativePath], unlisted: u64) -> Vec<String> {
     let line = |(directory, why): (&&RelativePath, &String)| {
         format!("{:?} may still need the old place ({why}), and Fluvial does not rewrite that", shown(directory))

@@ -14,8 +14,11 @@ use crate::reconciler::work::tasks::CopyTasks;
 use crate::state::ledger::Secrets;
 use crate::state::locate;
 
-/// Fails if the store does not answer, refuses the credentials or lacks the bucket. The last two count as unreachable
-/// too: clusters reuse private addresses, so a different server may have answered.
+/// Fails with `reason` if the store does not answer, refuses the credentials or lacks the bucket. Other errors are
+/// ignored.
+///
+/// Refused credentials and a missing bucket count as unreachable because clusters reuse private addresses, so a
+/// different server may have answered.
 async fn probe(store: &dyn Reader, reason: Reason) -> Result<(), WorkError> {
     use TransferError::{CredentialsRefused, NoSuchBucket, Unreachable};
     match in_time(store.name(), store.probe(Access::Read)).await {

@@ -1,5 +1,4 @@
-//! Refuses a pass if the version that it is expected to copy replaces too many of the mirror's files, or replaces more
-//! bytes than the Storage has room to keep.
+//! Refuses a pass that would replace too many of a mirror's files, or more bytes than the Storage has room to keep.
 //!
 //! The check compares manifests. It cannot use the plan of the pass, which also counts every file that was last copied
 //! from another place.
@@ -44,12 +43,14 @@ impl Additions {
         vec![self.hasher.hash_one((file.size, path.name())), self.hasher.hash_one((file.size, file.mtime_ns))]
     }
 
+    /// Records an added file as a possible destination of a rename.
     fn add(&mut self, path: &RelativePath, entry: &Entry) {
         self.keys(path, entry).into_iter().for_each(|key| *self.counts.entry(key).or_default() += 1);
     }
 
-    /// Whether this removed file may have been renamed to an added file. Each added file matches only one removed file.
-    fn take(&mut self, path: &RelativePath, entry: &Entry) -> bool {
+    /// Returns whether this removed file may have been renamed to an added file. A match is used up, so that it does
+    /// not excuse another removed file.
+    fn take_rename(&mut self, path: &RelativePath, entry: &Entry) -> bool {
         for key in self.keys(path, entry) {
             if let Some(count @ 1..) = self.counts.get_mut(&key) {
                 *count -= 1;
@@ -60,8 +61,10 @@ impl Additions {
     }
 }
 
-/// Collects the tables that seem to be changed by their own writers. Their removals are not counted here: the pass
-/// decides which of them are routine, and defers the others.
+/// Collects the tables whose changes look like the normal work of their writers, such as compaction.
+///
+/// Files removed from them do not count towards the limit: the pass itself decides which removals are routine, and
+/// defers the others.
 #[derive(Default)]
 struct ActiveTables {
     with_new_commits: HashSet<RelativePath>,
@@ -85,9 +88,10 @@ impl ActiveTables {
         }
     }
 
-    /// Returns the tables that have new commits, and those that have only cleaned up old commits. A table counts as
-    /// cleaned up only if it has no new files and still has its log. New files without a commit could come from
-    /// ransomware that encrypts the table, and a missing log means that the table was deleted.
+    /// Returns the tables that have new commits, and those that have only cleaned up old commits.
+    ///
+    /// A table counts as cleaned up only if it has no new files and its log directory still `exists`. New files without
+    /// a commit could come from ransomware that encrypts the table, and a missing log means that the table was deleted.
     fn finish(mut self, exists: impl Fn(&RelativePath) -> bool) -> HashSet<RelativePath> {
         self.with_removed_commits.retain(|table, log| !self.with_new_files.contains(table) && exists(log));
         self.with_new_commits.into_iter().chain(self.with_removed_commits.into_keys()).collect()
@@ -97,6 +101,7 @@ impl ActiveTables {
 /// Counts what `after` replaces or removes of `before`. Only if more than `max` files seem to be lost are the versions
 /// compared again, to excuse renames and the compaction and vacuum of tables.
 fn loss(before: Root, after: Root, max: u64, blocks: &BlockStore) -> Result<Loss, ReadError> {
+    // One comparison of the versions. A removal is excused if it matches one of `additions` or lies in one of `tables`.
     let count = |additions: &mut Additions, tables: &HashSet<RelativePath>| {
         let is_in_table = |path: &RelativePath| {
             std::iter::successors(path.parent(), RelativePath::parent).any(|parent| tables.contains(&parent))
@@ -107,7 +112,7 @@ fn loss(before: Root, after: Root, max: u64, blocks: &BlockStore) -> Result<Loss
                 return ControlFlow::Continue(());
             };
             let (entry, is_excused) = match change {
-                Change::Removed(entry) => (entry.clone(), additions.take(&path, &entry) || is_in_table(&path)),
+                Change::Removed(entry) => (entry.clone(), additions.take_rename(&path, &entry) || is_in_table(&path)),
                 Change::Changed { before, what, .. } if what != [Aspect::Mode] => (before, false),
                 _ => return ControlFlow::Continue(()),
             };
@@ -118,11 +123,13 @@ fn loss(before: Root, after: Root, max: u64, blocks: &BlockStore) -> Result<Loss
         let compared = diff(before, after, &blocks.getter(), &mut visit);
         compared.map(|_| loss)
     };
+    // First count without excuses, which usually stays within the limit.
     let mut additions = Additions::default();
     let apparent = count(&mut additions, &HashSet::new())?;
     if apparent.files <= max {
         return Ok(apparent);
     }
+    // Otherwise collect the added files and the active tables, and count again with them.
     let mut active = ActiveTables::default();
     let mut gather = |difference: Difference| {
         active.note(&difference);
@@ -148,6 +155,7 @@ impl CopyTasks {
         let Loss { files, bytes } = counted
             .map_err(|_| WorkError::Cancelled)?
             .map_err(|error| WorkError::new(Reason::Internal, &error, false))?;
+        // The limit on bytes applies only if the replaced files are to be kept as earlier versions.
         let (reason, fact) = match pass.spare_bytes {
             _ if files > max => (
                 Reason::TooManyReplacements,

@@ -1,5 +1,5 @@
-//! Finds the pods that use a claim while it is copied. A copy of files that an application is writing may be useless, and
-//! only the source's cluster can tell.
+//! Finds the pods that use a PersistentVolumeClaim (PVC) while it is copied. A copy of files that an application is
+//! writing may be useless, and only the source's cluster can see those pods.
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -12,19 +12,20 @@ use crate::reconciler::report::WorkError;
 use crate::reconciler::work::context::Core;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(3);
-/// How many pods are named.
+/// The maximum number of pods that a report names.
 const MAX_NAMED: usize = 3;
 
 /// The pods that were seen so far. `None` until the API server has answered.
 type Seen = Option<BTreeSet<String>>;
 
+/// The names of the PVCs among these endpoints.
 fn claims(sources: &[Endpoint]) -> Vec<&str> {
     sources.iter().filter(|source| source.uri.is_claim()).map(|source| source.uri.authority()).collect()
 }
 
 impl Core {
-    /// Adds the pods that use these claims now to `seen`, up to `MAX_NAMED`. Does nothing if the API server fails or is
-    /// slow.
+    /// Adds the pods that now use the PVCs in `claims` to `seen`, up to `MAX_NAMED`. Does nothing if the API server
+    /// fails or is slow.
     async fn add_users(&self, namespace: &str, claims: &[&str], seen: &mut Seen) {
         let Some(kubernetes) = self.env.kubernetes.as_ref().filter(|_| !claims.is_empty()) else { return };
         let Ok(Some(pods)) = tokio::time::timeout(CHECK_INTERVAL, kubernetes.applications_of(namespace, claims)).await
@@ -36,7 +37,8 @@ impl Core {
         seen.extend(pods.into_iter().take(room));
     }
 
-    /// Reports that a relay serves its sources, and again whenever another pod uses their claims.
+    /// Reports that a relay serves its sources. If any are PVCs, it keeps running, and reports again whenever another
+    /// pod uses them.
     pub(crate) async fn report_source_users(
         &self,
         id: &str,
@@ -59,7 +61,7 @@ impl Core {
         }
     }
 
-    /// Runs a pass. If it reads claims of this cluster, its result names the pods that have used them meanwhile.
+    /// Runs a pass. If it reads PVCs of this cluster, its result names the pods that have used them meanwhile.
     pub(crate) async fn with_source_users(
         &self,
         work: &MigrateWork,
@@ -82,7 +84,8 @@ impl Core {
         Ok(report)
     }
 
-    /// If a pod has started to use the pass's target claim too late for the pass to stop, names that pod in the result.
+    /// Names in the result a pod that uses the pass's target PVC, if there is one. Such a pod started too late for the
+    /// pass to notice and stop.
     pub(crate) async fn note_target_user(&self, report: &mut Report, work: &MigrateWork) {
         let Report::Migrate(MigrateReport { result: Some(result), .. }) = report else { return };
         let mut seen = None;
@@ -90,6 +93,7 @@ impl Core {
         result.target_user = seen.and_then(|mut pods| pods.pop_first());
     }
 
+    /// Polls for the pods that use these PVCs, and adds them to `seen`. Never returns.
     async fn keep_adding_users(&self, namespace: &str, claims: &[&str], seen: &mut Seen) -> Infallible {
         loop {
             self.add_users(namespace, claims, seen).await;

@@ -24,7 +24,7 @@ use crate::state::locate;
 const PROBE_PAUSE: Duration = Duration::from_secs(10);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Watches all attempts at one assignment.
+/// Tracks, across all attempts at one sync, how long it has made no progress, to decide when it gives up.
 pub(crate) struct Stall<'a> {
     core: &'a Core,
     id: &'a str,
@@ -32,10 +32,11 @@ pub(crate) struct Stall<'a> {
     most_done: (u64, u64),
     /// When the first attempt since the last progress failed.
     failing_since: Option<Timestamp>,
-    /// Since when a server has answered no probe.
+    /// When a server first failed to answer a probe, if none has succeeded since.
     silent_since: Option<Timestamp>,
 }
 
+/// Whether a fault that began at `since` has lasted so long that the sync gives up. False if there is no fault.
 fn is_overdue(since: Option<Timestamp>) -> bool {
     since.is_some_and(|since| Timestamp::now().duration_since(since) >= LocationPass::PATIENCE)
 }
@@ -61,13 +62,16 @@ impl<'a> Stall<'a> {
         has_advanced
     }
 
-    /// Whether nothing has shown yet that the servers of a sync work.
+    /// Whether the sync's servers are untested: the command did not probe them, and no attempt has copied anything.
     fn is_first_try(&self, sync: &MigrateWork) -> bool {
         let location = sync.pass.as_ref().and_then(|pass| pass.location.as_ref());
         location.is_some_and(|location| location.is_untried) && self.most_done == (0, 0)
     }
 
-    /// Records a failed attempt, and makes its problem final if the time is up.
+    /// Records a failed attempt of a sync that may give up.
+    ///
+    /// It makes the problem final (no retry) if the sync has stalled for too long, or if a server that has never worked
+    /// is unreachable or denies access.
     pub(crate) fn judge(&mut self, work: Option<&Work>, problem: &mut Problem) {
         let Some(Work::Migrate(sync)) = work else { return };
         if !problem.retrying || !sync.gives_up() {
@@ -88,7 +92,10 @@ impl<'a> Stall<'a> {
         }
     }
 
-    /// Returns once a server has not answered for too long. The requests of an attempt would take far longer to fail.
+    /// Probes the servers of a sync that makes no progress, and returns the work and the error once a server has been
+    /// silent for too long.
+    ///
+    /// The attempt's own requests would take far longer to fail. For work that never gives up, this never returns.
     pub(crate) async fn silence(&mut self) -> (Option<Work>, WorkError) {
         loop {
             tokio::time::sleep(PROBE_PAUSE).await;
@@ -99,7 +106,7 @@ impl<'a> Stall<'a> {
             }
             let probed_at = Timestamp::now();
             let outage = if self.note_progress() { None } else { self.probe(sync, &assignment.secrets).await };
-            self.silent_since = outage.as_ref().and(self.silent_since.or(Some(probed_at)));
+            self.silent_since = if outage.is_some() { self.silent_since.or(Some(probed_at)) } else { None };
             if let Some(error) = outage
                 && (is_overdue(self.silent_since) || self.is_first_try(sync))
             {
@@ -109,7 +116,8 @@ impl<'a> Stall<'a> {
         std::future::pending().await
     }
 
-    /// The error of a server that does not answer. Folders are not probed, because a busy disk is slow to answer too.
+    /// Probes the sync's sources and target, and returns the error of the first server that does not answer. Folders
+    /// are not probed, because a busy disk is slow to answer too.
     async fn probe(&self, sync: &MigrateWork, secrets: &Secrets) -> Option<TransferError> {
         let sources = if sync.relay.is_none() { &sync.sources[..] } else { &[] };
         for end in sources.iter().chain([&sync.target]) {

@@ -1,5 +1,8 @@
-//! Relocates the tables of a cutover: as a trial after each pass, and for real after the switch to the copy. If a
-//! cutover relocates no tables, its Delta logs are still read, and its other metadata is searched for the old location.
+//! Rewrites the paths in table metadata for a cutover (the switch of a dataset to its copy): as a trial after each
+//! pass, and for real after the switch.
+//!
+//! If a cutover relocates no tables, its Delta logs are still read, and its other metadata is searched for the old
+//! location.
 
 use std::cell::RefCell;
 use std::sync::Arc;
@@ -83,8 +86,8 @@ struct Findings {
     warnings: Vec<String>,
 }
 
-/// A warning about the Delta tables that take the times of their commits from file times, which a copy to a bucket
-/// changes.
+/// Builds a warning about Delta tables that date their commits by file times, since a copy to a bucket changes those
+/// times. `None` if there are no such tables.
 fn times_warning(processed: &[Processed]) -> Option<String> {
     let mut tables =
         processed.iter().filter(|processed| processed.uses_file_times).map(|processed| &processed.directory).peekable();
@@ -111,10 +114,12 @@ impl Tree {
         })
     }
 
+    /// Looks up a path in the dataset's listing. An invalid path counts as absent.
     fn row(&self, path: &str) -> Result<Option<Listed>, Error> {
         RelativePath::parse(path).map_or(Ok(None), |path| self.listing.get(&path).map_err(|error| Error(chain(&error))))
     }
 
+    /// Looks up a regular file in the dataset's listing, and fails if there is none at `path`.
     fn file(&self, path: &str) -> Result<(Listed, File), Error> {
         match self.row(path)? {
             Some(row @ Listed { entry: Entry::File(file), .. }) => Ok((row, file)),
@@ -122,7 +127,8 @@ impl Tree {
         }
     }
 
-    /// Reads the identity of an Iceberg table. `None` if that fails; [`Self::process`] then reports why.
+    /// Reads the identity of an Iceberg table. Returns `None` if its metadata is unusable, which [`Self::process`]
+    /// reports later. Fails only after a transient error or a cancellation.
     fn identify(self, table: &TableLog) -> Result<Option<Identity>, TransferError> {
         let identity = identify(&self, &table.commits).unwrap_or_default();
         self.interruption.take().map_or(Ok(identity), Err)
@@ -184,7 +190,8 @@ impl Files for Tree {
         self.wait(mount.backend.read(&mount.below(&row.path), None, 0, file.size))
     }
 
-    /// Writes a metadata file and verifies it, unless it already has these contents. A trial writes nothing.
+    /// Writes a metadata file with the mode of the file `like`, and verifies it, unless it already has these contents.
+    /// A trial writes nothing.
     fn write(&self, path: &str, like: &str, data: Bytes) -> Result<(), Error> {
         let name = RelativePath::parse(path).map_err(|error| Error(format!("{path} cannot be written: {error}")))?;
         let Some(target) = &self.target else { return Ok(()) };
@@ -200,13 +207,14 @@ impl Files for Tree {
         self.wait(target.sync(&[name]))
     }
 
+    /// Removes a file from the target, if the dataset has it. A trial removes nothing.
     fn remove(&self, path: &str) -> Result<(), Error> {
         self.target.as_ref().zip(self.row(path)?).map_or(Ok(()), |(target, row)| self.wait(target.remove(&row.path)))
     }
 }
 
-/// Leaves out the directories from which an Iceberg table has moved to another directory. The newest metadata file
-/// there is out of date.
+/// Leaves out the old directories of Iceberg tables that have moved to another directory, since their metadata is out
+/// of date. `tree` creates the file access for each table's thread.
 async fn without_superseded(
     logs: Vec<TableLog>,
     tree: &(impl Fn() -> Tree + Sync),
@@ -248,8 +256,8 @@ fn for_status(mut tables: Vec<RelocatedTable>) -> Vec<RelocatedTable> {
 }
 
 impl CopyTasks {
-    /// Runs `pass` and then checks the tables, if the work asks for that. Work that writes the relocated metadata does
-    /// so instead of running the pass.
+    /// Runs `pass` and then checks whether its tables can be relocated, if the work asks for that. If the work is to
+    /// write the relocated metadata, that is done instead of the pass.
     pub(crate) async fn with_tables(
         &self,
         pass: impl Future<Output = Result<Report, WorkError>>,
@@ -257,6 +265,7 @@ impl CopyTasks {
         secrets: &Secrets,
         cancel: &CancellationToken,
     ) -> Result<Report, WorkError> {
+        // `checked` is the root of the version whose tables were last checked, if any.
         let checked = match work.relocation() {
             None => return pass.await,
             Some(Relocation::Warn) => None,
@@ -307,6 +316,7 @@ impl CopyTasks {
         } else {
             self.sources(work, secrets)?.1
         };
+        // List the dataset, and find the logs of its tables and its other metadata files.
         let scratch = self.core.blocks.scratch()?;
         let file = scratch.path().join("tables");
         let listing =

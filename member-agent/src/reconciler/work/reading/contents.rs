@@ -47,13 +47,14 @@ impl ContentsTasks {
     }
 }
 
-/// Does the task, and returns the root of its result with the rest of the report.
+/// Computes the digests of a version or describes its tables, as the work asks. Returns the root of the stored result,
+/// and the other fields of the report.
 fn run(work: &ContentsWork, request: &Request<'_>, sources: &Sources) -> Result<(Root, ContentsReport), Error> {
     if work.task == ContentsTask::Digests {
         let digested = add_digests(request, sources)?;
         return Ok((
             digested.root,
-            ContentsReport { missing: digested.missing, example: digested.example, ..about(work) },
+            ContentsReport { missing: digested.missing, example: digested.example, ..empty_report(work) },
         ));
     }
     let contents = describe(request, &work.request, sources)?;
@@ -65,13 +66,15 @@ fn run(work: &ContentsWork, request: &Request<'_>, sources: &Sources) -> Result<
         "described a version"
     );
     let root = request.blocks.in_batches(|put| Ok::<_, Error>(contents.write(|_, block| put(block))?))?;
-    Ok((root, about(work)))
+    Ok((root, empty_report(work)))
 }
 
-fn about(work: &ContentsWork) -> ContentsReport {
+/// A report that names the version and the request, and has no result yet.
+fn empty_report(work: &ContentsWork) -> ContentsReport {
     ContentsReport { root: work.root.clone(), request: work.request.clone(), ..ContentsReport::default() }
 }
 
+/// Builds the failure report of contents work.
 pub(crate) fn failed(work: &ContentsWork, problem: Problem) -> Report {
-    Report::Contents(ContentsReport { problem: Some(problem), ..about(work) })
+    Report::Contents(ContentsReport { problem: Some(problem), ..empty_report(work) })
 }

@@ -1,5 +1,7 @@
-//! Runs inspections. One may take far longer than the hub waits for a reply, so it runs in the background while the hub
-//! polls for its result.
+//! Runs inspections: probes, listings, comparisons and dry runs that the hub requests without an assignment.
+//!
+//! One may take far longer than the hub waits for a reply, so it runs in the background while the hub polls for its
+//! result.
 //!
 //! Invariants: nothing enters the ledger, so the reconciler need not run; no pass but an estimate is accepted; an
 //! inspection ends when the hub stops it or stops polling.
@@ -29,7 +31,8 @@ use crate::reconciler::work::tasks::{Dispatcher, Requests};
 use crate::state::ledger::Secrets;
 
 const MAX_INSPECTIONS: usize = 64;
-/// How long a poll waits for the result. Meanwhile it takes one of the few slots for the hub's requests.
+/// How long a poll waits for the result. It is short because a waiting poll occupies one of the few slots for the hub's
+/// requests.
 const POLL_TIME: Duration = Duration::from_millis(250);
 /// How long an inspection goes on without a poll.
 const IDLE_TIMEOUT: Duration = Duration::from_mins(1);
@@ -48,7 +51,7 @@ pub(crate) struct Inspections {
     dispatcher: Arc<Dispatcher>,
     requests: Arc<Requests>,
     locations: Locations,
-    /// By the ids that the hubs gave them.
+    /// The inspections in progress, by the ids that the hubs gave them.
     running: Mutex<HashMap<String, Arc<Running>>>,
 }
 
@@ -61,7 +64,8 @@ impl Inspections {
         self.running.locked()
     }
 
-    /// Begins, polls or stops an inspection.
+    /// Begins, polls or stops an inspection. Returns its result as JSON, or empty bytes if it is still running or has
+    /// been stopped.
     pub(crate) async fn answer(self: &Arc<Self>, request: Inspect) -> Result<Bytes, Problem> {
         let existing = self.running().get(&request.id).cloned();
         let running = match existing {

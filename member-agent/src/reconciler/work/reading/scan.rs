@@ -18,8 +18,11 @@ use crate::state::ledger::Secrets;
 use crate::state::{blocks, locate};
 
 impl ScanTasks {
-    /// Scans the sources, and uploads the manifest to the hub. Without an `assignment`, no listing is saved: the
-    /// dataset may never exist, or its own scan may be using the listing's file.
+    /// Scans the sources, uploads the manifest to the hub, and returns the report. `assignment` is the assignment's id,
+    /// or `None` for a dry run.
+    ///
+    /// A dry run saves no listing, because the dataset may never exist, or its own scan may be using the listing's
+    /// file.
     pub(crate) async fn scan(
         &self,
         assignment: Option<&str>,
@@ -46,7 +49,8 @@ impl ScanTasks {
             let _permit = self.core.scan_permits.take(&work.dataset.namespace).await;
             let stops_after = work.leaves_objects.then(|| work.stops_after.unwrap_or(LARGE_LISTING));
             let scan = scan_or_list(&mounts, &self.core.blocks, history, stops_after, cancel.clone());
-            // An error of `top_mode` is held back until the scan has ended, because the scan's error explains more.
+            // The top directory's mode is read concurrently. An error from that is held back until the scan has ended,
+            // because the scan's error explains more.
             let both = async {
                 tokio::try_join!(scan, async { Ok(fluvial_transfer::records::listing::top_mode(&mounts).await) })
             };
@@ -58,6 +62,7 @@ impl ScanTasks {
         let generation = work.generation;
         let request = work.request.clone();
         let top_mode = top_mode?.filter(|mode| *mode != fluvial_model::manifest::DIRECTORY_MODE);
+        // A scan that only listed the sources has totals but no manifest to upload.
         let found = match found {
             Scanned::Complete(found) => found,
             Scanned::Listed(totals) => {
@@ -107,9 +112,10 @@ impl ScanTasks {
         has_all_sources: bool,
     ) -> Result<ScanHistory, WorkError> {
         let current = self.core.pulled_all(work.current_root.as_slice(), work.changes.is_some()).await?.pop();
-        // The tags of an engine's files change whenever the engine is mounted again, so a saved listing of them is of
-        // no use.
+        // The version tags of files in an engine's mount change whenever the engine is mounted again, so a saved
+        // listing of them is of no use.
         let has_stable_tags = !work.sources.iter().any(|source| source.uri.is_engine());
+        // The saved listing is named after the dataset and its sources, so that changed sources get a new one.
         let place = |source: &Endpoint| {
             let metadata = source.options.get("metadata").map(|value| format!(" {value}")).unwrap_or_default();
             format!("{} {} {}{metadata}", source.path, source.uri, source.server())
@@ -130,7 +136,8 @@ impl ScanTasks {
         Ok(ScanHistory { listing, current, changes, copied, generation: work.generation, digests })
     }
 
-    /// Fetches the manifest whose digests the scan can carry over. The scan goes on without it if it is lost.
+    /// Fetches the earlier manifest whose digests the scan can reuse, and returns it with its generation. `None` if
+    /// there is none or it cannot be fetched; the scan then continues without it.
     async fn known_digests(&self, work: &ScanWork) -> Option<(Digests, i64)> {
         let (KnownDigests { root, missing }, generation) = work.known_digests.as_ref()?;
         if work.current_root.as_ref() != Some(root)
@@ -142,7 +149,8 @@ impl ScanTasks {
         Some((Digests { root: root.parse().ok()?, missing: *missing }, *generation))
     }
 
-    /// Waits for a node's scan of a directory that the cluster's nodes have but this agent does not.
+    /// Waits for a node to scan a host directory that this agent cannot access, and returns the node's report.
+    /// Unfinished reports are published meanwhile.
     pub(crate) async fn scan_elsewhere(&self, id: &str, generation: u64, work: &ScanWork) -> Result<Report, WorkError> {
         let nodes = &self.core.env.nodes;
         let mut changed = nodes.changed();

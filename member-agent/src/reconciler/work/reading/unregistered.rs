@@ -1,4 +1,4 @@
-//! The inspections of locations that no dataset or Storage names: probes, listings and comparisons.
+//! Probes, lists and compares locations that belong to no dataset or Storage.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -48,7 +48,8 @@ impl Locations {
         Self { requests, listings: Arc::new(Cache::new(KEPT_LISTINGS)), comparisons: Semaphore::new(COMPARISONS) }
     }
 
-    /// Probes a target with these `checks`, or a source if there are none.
+    /// Probes an endpoint within a timeout: as a target if `checks` are given, and otherwise as a source. A failure is
+    /// returned in the result's `problem`.
     pub(crate) async fn probe(&self, end: Endpoint, checks: Option<Checks>, secrets: Secrets) -> Probed {
         let mut probed = Probed::default();
         let ended =
@@ -103,6 +104,7 @@ impl Locations {
         if !checks.writes || end.uri.is_folder() {
             return Ok(());
         }
+        // Write and delete a test file. A refused deletion is an error only if the caller needs to delete.
         let written = fluvial_transfer::probe(&location, Access::Write).await;
         probed.cannot_delete = matches!(
             written,
@@ -113,11 +115,13 @@ impl Locations {
         if probed.cannot_delete && !checks.deletes { Ok(()) } else { Ok(written?) }
     }
 
+    /// Checks that this agent may read an endpoint, and resolves it to a location.
     async fn readable(&self, source: &Endpoint, mut secrets: Secrets) -> Result<Location, WorkError> {
         self.requests.admit_sources(&DatasetKey::default(), std::slice::from_ref(source), &mut secrets).await?;
         Ok(locate::location_for(lending::Access::Read, source, &secrets, self.requests.transfer())?)
     }
 
+    /// Opens a location for a listing or a comparison. Its listings include symbolic links that lead out of the tree.
     fn open(&self, mut location: Location) -> Result<OpenMount, WorkError> {
         location.selection.needs_readable = true;
         location.selection.keeps_links = true;
@@ -141,6 +145,7 @@ impl Locations {
         let invalid = || WorkError::Problem(problem(Reason::Invalid, "list.after must be the `next` of a page"));
         let last_path = |token: &String| RelativePath::parse(token.split_once('/')?.1).ok();
         let mut after = token.as_ref().map(|token| last_path(token).ok_or_else(invalid)).transpose()?;
+        // Continue the cached listing for this token, or else list the location again.
         let entries = match self.listings.remove(&key(&token)) {
             Some((_, entries)) => entries,
             None => {
@@ -148,6 +153,7 @@ impl Locations {
                 Arc::new(Entries::of(&mount, recursive, &self.requests.core.blocks).await?)
             }
         };
+        // Fill the page. The last page has no token, and names the skipped files.
         let mut page = ListPage::default();
         let mut bytes = 0;
         while bytes < PAGE_BYTES {
@@ -200,7 +206,7 @@ impl Locations {
     }
 }
 
-/// An entry as the API shows it.
+/// Formats a listing entry as the API's JSON. Its mode is null unless the source records modes (`has_modes`).
 fn item(Listed { path, entry, .. }: &Listed, has_modes: bool) -> Value {
     let mode = |mode: u32| has_modes.then(|| format!("{mode:04o}"));
     let mut item = match entry {

@@ -37,14 +37,17 @@ const WATCH_RETRY: Duration = Duration::from_mins(10);
 const MIN_DELAY: Duration = Duration::from_secs(1);
 const MAX_QUEUE_DELAY: Duration = Duration::from_secs(QUEUE_WAIT_SECONDS);
 
+/// Builds a problem that is retried.
 fn problem(reason: Reason, message: String) -> Problem {
     Problem { reason, message, retrying: true }
 }
 
+/// Builds the report of a watch that has a problem.
 pub(crate) fn failed(problem: Problem) -> WatchReport {
     WatchReport { problem: Some(problem), ..WatchReport::default() }
 }
 
+/// Builds the first report of a new watch, with a random session id that distinguishes it from earlier watches.
 fn new_session() -> WatchReport {
     WatchReport { session: format!("{:x}", rand::random::<u64>()), ..WatchReport::default() }
 }
@@ -67,7 +70,7 @@ impl WatchTasks {
     }
 }
 
-/// One attempt at an assignment.
+/// One attempt at watching the sources of a dataset for changes.
 struct Watcher<'a> {
     core: &'a Core,
     poll_permits: &'a Turns,
@@ -78,6 +81,7 @@ struct Watcher<'a> {
 }
 
 impl Watcher<'_> {
+    /// Runs the kind of watch that the work asks for. It returns only with an error.
     async fn run(self) -> Result<Report, WorkError> {
         let Err(error) = match self.work.task {
             WatchTask::Folders => self.watch_folders().await,
@@ -120,6 +124,7 @@ impl Watcher<'_> {
                 Interruption::Failed(why) => {
                     tracing::info!(id = self.id, "{why}");
                     self.publish(failed(problem(Reason::NotWatched, why))).await?;
+                    // Retry after a long delay, or as soon as the sources lead to other folders.
                     timeout(WATCH_RETRY, self.until_moved(&places)).await.unwrap_or(Ok(()))?;
                 }
             }
@@ -150,7 +155,8 @@ impl Watcher<'_> {
         }
     }
 
-    /// Starts watching the folders, and reports their events until the watch is interrupted.
+    /// Starts watching the folders, and reports their events until the watch is interrupted. `remark` is a note for the
+    /// user that each report carries.
     async fn report_events(
         &self,
         places: Vec<Place>,
@@ -202,8 +208,10 @@ impl Watcher<'_> {
         }
     }
 
-    /// Lists the sources repeatedly, and reports the fingerprint of each round. `pace` sets the pauses and time limits
-    /// from how long the sources have been quiet.
+    /// Lists the sources repeatedly, and reports a hash of each round's listings. Returns only with an error.
+    ///
+    /// `pace` derives the pauses and time limits from how long the sources have been unchanged. `quiet_before` is that
+    /// time, in seconds, at the start.
     async fn poll(&self, pace: Pace, quiet_before: u64) -> Result<Infallible, WorkError> {
         let began = Instant::now();
         let quiet_seconds = || quiet_before + began.elapsed().as_secs();
@@ -242,8 +250,8 @@ impl Watcher<'_> {
 /// Reads a queue forever. After each attempt, `on_attempt` receives the problem, or `None` on success.
 async fn read_queue(subscriber: Arc<Subscriber>, on_attempt: impl Fn(Option<Problem>)) {
     let new_backoff = || Backoff::new(MIN_DELAY, MAX_QUEUE_DELAY);
-    // The first call does not wait for messages, so that users see immediately whether the queue can be read.
     let mut backoff = new_backoff();
+    // The first call does not wait for messages, so that users see immediately whether the queue can be read.
     let mut wait_seconds = 0;
     loop {
         let began = Instant::now();
