@@ -124,7 +124,7 @@ async fn open_parts(
     Ok((Parts::new(config, opened, machine, kubernetes, peers, cancel), sockets))
 }
 
-/// Begins to serve the ports, and starts all tasks.
+/// Starts serving the agent's ports, spawns all its long-running tasks, and returns the running agent.
 async fn serve(
     parts: Parts,
     sockets: MachineSockets,
@@ -146,6 +146,7 @@ async fn serve(
     let files =
         Arc::new(parts.files(core, dispatcher.clone(), read_server.as_ref().map(|server| server.endpoint.clone())));
 
+    // Start the optional endpoints for direct reads and for metrics.
     let mut tasks = JoinSet::new();
     if let Some(server) = read_server {
         tasks.spawn(server.run(files.clone(), parts.machine.stores.link.clone(), cancel.clone()).boxed());
@@ -155,6 +156,7 @@ async fn serve(
         let endpoint = Endpoint::open(config, sources).await.map_err(StartError::Metrics)?;
         tasks.spawn(endpoint.run(cancel.clone()).boxed());
     }
+    // Start the connection to the hub, the tasks of this machine, the Kubernetes operator and the reconciler.
     let uplink = parts.uplink(senders, reported.subscribe(), files);
     let runner = Runner::new(dispatcher);
     tasks.spawn(uplink.run().boxed());
@@ -207,6 +209,7 @@ fn spawn_machine_tasks(tasks: &mut JoinSet<()>, parts: &Parts, sockets: MachineS
     let in_pods = volumes.clone();
     let metering = stores.meter.clone().run(move || in_pods.datasets());
     tasks.spawn(cancel.clone().run_until_cancelled_owned(metering).map(drop).boxed());
+    // With a CSI driver, also pass on the state of the pods' volumes to `nodes` whenever it changes.
     if let Some(driver) = sockets.csi {
         tasks.spawn(driver.run(cancel.clone()).boxed());
         let holds = nodes.clone().follow_holds(volumes.holds());
@@ -249,7 +252,8 @@ impl RunningAgent {
         &self.agent.cluster
     }
 
-    /// Downloads the dataset of a reader pod. `None` for any other agent.
+    /// Returns the downloader of a reader pod (an agent that serves one dataset to its pod). `None` for any other
+    /// agent.
     pub const fn downloader(&self) -> Option<&Downloader> {
         self.downloader.as_ref()
     }

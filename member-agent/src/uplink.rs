@@ -62,7 +62,7 @@ impl Uplink {
                 Err(lost) => {
                     hub = hub.wrapping_add(1);
                     failures = if started.elapsed() >= STABLE_SESSION { 0 } else { failures.saturating_add(1) };
-                    self.after(&lost, &address, failures)
+                    self.handle_lost_session(&lost, &address, failures)
                 }
             };
             tokio::select! {
@@ -118,7 +118,7 @@ impl Uplink {
     }
 
     /// Logs why a session was lost, updates the state, and returns the retry delay.
-    fn after(&self, lost: &SessionError, address: &str, failures: u32) -> Duration {
+    fn handle_lost_session(&self, lost: &SessionError, address: &str, failures: u32) -> Duration {
         let error = lost as &dyn std::error::Error;
         let status = if let SessionError::Refused(status) = lost { Some(status) } else { None };
         match status.map(|status| (status.code(), status.message().to_owned())) {

@@ -77,7 +77,7 @@ pub struct AgentConfig {
     /// Whether a graceful shutdown unmounts everything and interrupts all jobs. Otherwise they keep running for the
     /// next agent.
     pub mounts_end: bool,
-    /// When the assignments in the ledger are taken up.
+    /// When the agent resumes the assignments in its ledger after it starts.
     pub resume: Resume,
     /// The uid and gid that DataProcess jobs run as; defaults to the agent's.
     pub process_user: Option<(u32, u32)>,

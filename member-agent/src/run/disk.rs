@@ -44,7 +44,8 @@ pub(super) struct Opened {
     pub share: Arc<Sharing>,
 }
 
-/// Opens everything that is on disk.
+/// Opens the agent's identity, ledger, block store, journal and cache from its data directory. `sharing` provides the
+/// list of the cluster's nodes.
 pub(super) fn open(config: AgentConfig, sharing: watch::Receiver<Vec<Node>>) -> Result<Opened, StartError> {
     let check_interval = config.cache_check_interval.unwrap_or(fluvial_engine::CHECK_INTERVAL);
     let AgentConfig { data_dir, hubs, memory, tiers, without_cache, node_name, labels, in_pod, kubernetes, .. } =
@@ -58,6 +59,7 @@ pub(super) fn open(config: AgentConfig, sharing: watch::Receiver<Vec<Node>>) -> 
     crate::state::own_files::protect_data_dir(&data_dir);
     let in_pod = in_pod || kubernetes.is_some_and(|platform| platform.installed);
     let ledger = open_ledger(&dir, &if in_pod { SecretStorage::of_pod() } else { SecretStorage::Disk })?;
+    // After a new join, forget the position in the previous hubs' assignment stream.
     dir.take_join(|| ledger.forget_epoch()).map_err(StartError::Ledger)?;
     let bundle = dir.bundle().map_err(StartError::Identity)?;
     dir.add_checksum();
@@ -66,6 +68,7 @@ pub(super) fn open(config: AgentConfig, sharing: watch::Receiver<Vec<Node>>) -> 
     let blocks = BlockStore::open(data_dir.join("blocks")).map_err(StartError::Stores)?;
     blocks.clear_scratch();
     let journal = open_journal(&dir)?;
+    // Describe this node, and open its cache.
     let label = |name: &str| labels.get(name).cloned().unwrap_or_default();
     let node = NodeUsage {
         node: agent.node.clone().or(node_name).map_or_else(host::node_name, Ok).map_err(StartError::Platform)?,
@@ -93,8 +96,11 @@ pub(super) fn open(config: AgentConfig, sharing: watch::Receiver<Vec<Node>>) -> 
     Ok(Opened { dir, agent, credentials, denied, dialler, ledger, blocks, journal, node, cache, workers, share })
 }
 
-/// Opens the journal. A damaged one is left to a person, because only the journal knows which folders were on mounted
-/// disks: without it, the folder of an unmounted disk looks like a source whose files were deleted.
+/// Opens the journal. A damaged journal stops the agent instead of being reset, so that a person checks the disks
+/// first.
+///
+/// Only the journal knows which folders were on mounted disks. Without it, the folder of an unmounted disk looks like a
+/// source whose files were deleted.
 fn open_journal(dir: &DataDir) -> Result<Journal, StartError> {
     Journal::open(dir.path().join("journal.db")).map_err(|error| match error {
         TransferError::Journal { file, source, .. } if is_damage(&source) => {

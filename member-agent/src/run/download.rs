@@ -82,7 +82,8 @@ impl std::fmt::Debug for Downloader {
 }
 
 impl Downloader {
-    /// Fills `folder` with the dataset's entries at or below `paths`, or with the whole dataset if `paths` is empty.
+    /// Fills `folder` with the dataset's entries at or below `paths`, or with the whole dataset if `paths` is empty. If
+    /// a download fails and a newer version appears, it starts again with that version.
     pub async fn download(&self, folder: &Path, paths: &[RelativePath]) -> Result<Downloaded, Error> {
         let assigned = self.version_other_than(None, ASSIGNMENT_TIMEOUT).await;
         let mut root = assigned.ok_or_else(|| Error::NotAssigned(self.dataset.name.clone()))?;
@@ -102,6 +103,8 @@ impl Downloader {
     async fn version_other_than(&self, known: Option<Root>, timeout: Duration) -> Option<Root> {
         let assigned = || {
             let Work::Cache(work) = self.stores.ledger.assignment(&self.cache_id())?.work else { return None };
+            // A name with a version reference selects that pinned version. Any other name selects the current version,
+            // if it is cached.
             match split_reference(&self.dataset.name).1 {
                 Some(reference) => work.version(reference)?.root.parse().ok(),
                 None if work.only_pinned => None,
@@ -120,6 +123,7 @@ impl Downloader {
         tokio::time::timeout(timeout, wait).await.ok()?
     }
 
+    /// The id of the dataset's cache assignment, which does not include a version reference in the dataset's name.
     fn cache_id(&self) -> String {
         DatasetKey { name: split_reference(&self.dataset.name).0.to_owned(), ..self.dataset.clone() }.cache_id()
     }
@@ -133,11 +137,13 @@ impl Downloader {
         }
         clear(folder).map_err(|error| Error::Write(RelativePath::root(), error))?;
         let nodes = NodesBackend::new(self.sharing.clone(), blocks.clone(), &self.dataset, root);
+        // An entry is wanted if it lies below a chosen path, or is a directory on the way to one.
         let is_wanted = |path: &RelativePath| {
             paths.is_empty()
                 || paths.iter().any(|chosen| path.strip_prefix(chosen).is_some() || chosen.strip_prefix(path).is_some())
         };
-        // Directories are created here, in the order of the walk, so each exists before its files are downloaded.
+        // `create` makes directories and links immediately, and passes files on for download. The walk visits a
+        // directory before its files, so it exists in time.
         let create = |entry: Result<(RelativePath, Entry), ReadError>| {
             let (path, entry) = entry?;
             let at = folder.join(path.as_str());

@@ -39,7 +39,8 @@ use crate::state::stores::Stores;
 use crate::state::usage::Meter;
 use crate::uplink::{Logs, Uplink, UplinkState};
 
-/// The machine's external engines. Unless their host is configured, it is the host that `port` advertises.
+/// Creates the manager of this machine's external cache engines. Unless a host name is configured for them, they use
+/// the host that `port` advertises.
 pub(super) fn external_engines(config: &AgentConfig, port: Option<&Port>) -> Engines {
     let advertised = match port {
         // `mounts_end` is set for sidecars and for the members of `fluvial up`. No other machine uses their engines.
@@ -62,7 +63,7 @@ pub(super) struct MachineParts {
     pub volumes: Volumes,
 }
 
-/// The local sockets that are bound, but not served yet.
+/// The local sockets of the mount processes and the CSI driver, after they are bound and before they are served.
 pub(super) struct MachineSockets {
     /// Mount processes connect here.
     pub mounts: UnixSeqpacketListener,
@@ -130,6 +131,7 @@ impl PeerParts {
             is_cluster_agent.then(|| opened.workers.clone()),
         );
 
+        // A PVC exporter exports its volumes. A node's agent exports its host directories, unless it is a reader pod.
         let is_machine = agent.node.is_some() && agent.reads.is_none();
         let exports = match &config.claims {
             Some(claims) => StaticExports::Claims(claims.clone()),
@@ -138,6 +140,7 @@ impl PeerParts {
         };
         let relays = Relays::new(memory.relayed(), exports);
 
+        // Assemble the gRPC services. The join service is added only if the Kubernetes cluster provides one (`gate`).
         let gate = kubernetes.and_then(Kubernetes::gate);
         let accepts_joins = gate.is_some();
         let services = GrpcServices::default()
@@ -182,7 +185,7 @@ pub(super) struct Parts {
     pub kubernetes: Option<Kubernetes>,
     pub peers: PeerParts,
     pub rates: Rates,
-    /// Set only if the data directory is lost when the agent's pod ends.
+    /// Saves journals in the Storages. It is set only if the data directory is lost when the agent's pod ends.
     pub journal_backups: Option<Arc<JournalBackups>>,
     pub cancel: CancellationToken,
 }
@@ -201,6 +204,7 @@ impl Parts {
         Self { config, opened, machine, kubernetes, peers, rates: Rates::default(), journal_backups, cancel }
     }
 
+    /// Collects what the agent's report about itself is built from.
     pub(super) fn profile(&self, port: Option<&Port>) -> Profile {
         Profile {
             kubernetes: self.kubernetes.clone(),
@@ -219,6 +223,7 @@ impl Parts {
         }
     }
 
+    /// Builds the stores and the environment that all kinds of work share.
     pub(super) fn core(&self) -> Core {
         let env = TaskEnvironment {
             nodes: self.peers.nodes.clone(),
@@ -235,6 +240,7 @@ impl Parts {
         Core::new(self.machine.stores.clone(), env)
     }
 
+    /// Builds the dispatcher, which runs assignments.
     pub(super) fn dispatcher(&self, core: Arc<Core>) -> Dispatcher {
         let components = Components {
             journal: self.opened.journal.clone(),
@@ -253,12 +259,14 @@ impl Parts {
         Dispatcher::new(core, components)
     }
 
+    /// Builds the service that reads and writes files on request, outside of assignments.
     pub(super) fn files(&self, core: Arc<Core>, dispatcher: Arc<Dispatcher>, endpoint: Option<ReadEndpoint>) -> Files {
         let Stores { link, blocks, meter, .. } = self.machine.stores.clone();
         let requests = Arc::new(Requests::new(core, self.machine.engine.clone()));
         Files::new(requests, dispatcher, link, blocks, endpoint, meter)
     }
 
+    /// Collects the components that the metrics endpoint reads.
     pub(super) fn metrics_sources(&self, state: watch::Receiver<UplinkState>, files: Arc<Files>) -> metrics::Sources {
         metrics::Sources {
             started: jiff::Timestamp::now(),
@@ -273,6 +281,7 @@ impl Parts {
         }
     }
 
+    /// Builds the uplink, which maintains the agent's session with a hub.
     pub(super) fn uplink(
         &self,
         senders: UplinkSenders,

@@ -20,14 +20,17 @@ use crate::machine::volumes::Error;
 const ASSIGNMENT_TIMEOUT: Duration = Duration::from_secs(60);
 const RECHECK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Unmounts any Fluvial mounts at `folder`, and then calls `how` with that folder on a blocking thread.
-async fn change(folder: &Path, how: impl FnOnce(&Path) -> io::Result<()> + Send + 'static) -> Result<(), Error> {
+/// Unmounts any Fluvial mounts at `folder`, and then calls `action` with that folder on a blocking thread.
+async fn unmount_then(
+    folder: &Path,
+    action: impl FnOnce(&Path) -> io::Result<()> + Send + 'static,
+) -> Result<(), Error> {
     let owned = folder.to_owned();
     let done = fluvial_runtime::spawn_blocking(move || {
         while device::mounted_at(&owned)?.is_some_and(|line| line.fs_type == FS_TYPE) {
             device::unmount(&owned)?;
         }
-        how(&owned)
+        action(&owned)
     });
     let failed = |source| mounts::Error::Directory { directory: folder.display().to_string(), source };
     Ok(done.await.map_err(|_| Error::Ending)?.map_err(failed)?)
@@ -51,11 +54,11 @@ impl RunningAgent {
             std::fs::create_dir_all(folder)?;
             device::bind(&staged, folder)
         };
-        change(folder, show).await
+        unmount_then(folder, show).await
     }
 
     /// Unmounts the dataset from the pod volume.
     pub async fn hide(&self, folder: &Path) -> Result<(), Error> {
-        change(folder, |_| Ok(())).await
+        unmount_then(folder, |_| Ok(())).await
     }
 }

@@ -54,12 +54,14 @@ impl Profile {
             is_cluster_agent: true,
             ..Node::default()
         };
+        // Only the cluster's agent, which has no node name, keeps the list of nodes.
         self.nodes.set_own(self.agent.node.is_none().then_some(own));
         if !self.caches {
             nodes.clear();
         }
         nodes.extend(self.nodes.usage());
         let mut mounted: BTreeSet<String> = self.volumes.datasets().into_iter().map(|dataset| dataset.uid).collect();
+        // The cluster's agent counts the mounts of all nodes, and reports none itself. A node reports its own.
         if self.agent.node.is_none() {
             self.workers.set_mounts(std::mem::take(&mut mounted).into_iter().chain(self.nodes.mounted()));
         }
@@ -83,7 +85,8 @@ impl Profile {
         }
     }
 
-    /// Refreshes the report periodically, and whenever the nodes, the routes, the engines' data or the volumes change.
+    /// Keeps the agent's report in `reported` up to date until `cancel`. It is rebuilt periodically, and whenever the
+    /// nodes, the routes, the engines' data or the volumes change.
     pub(super) async fn keep(self, reported: watch::Sender<AgentReport>, cancel: CancellationToken) {
         let mut changed = self.nodes.changed();
         let mut unmet = self.workers.subscribe_unmet();

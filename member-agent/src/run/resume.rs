@@ -1,4 +1,4 @@
-//! When an agent that has just started takes up the assignments in its ledger.
+//! Decides when an agent that has just started resumes the assignments in its ledger.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -21,7 +21,7 @@ pub enum Resume {
 }
 
 impl Resume {
-    /// Resolves when the reconciler may start.
+    /// Waits until the reconciler may start. The wait for cancellations is limited to `CANCELLATION_TIMEOUT`.
     pub(super) async fn due(self, ledger: &Ledger) {
         let operations = match self {
             Self::AtOnce => return,

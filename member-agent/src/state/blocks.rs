@@ -86,7 +86,8 @@ impl fmt::Debug for HubLink {
 }
 
 impl HubLink {
-    /// Follows the channel that the uplink publishes.
+    /// Creates a link that uses whichever connection the uplink currently publishes in `channel`. `is_refused` says
+    /// whether the hubs reject this agent.
     pub fn new(
         channel: watch::Receiver<Option<Channel>>,
         is_refused: impl Fn() -> bool + Send + Sync + 'static,
@@ -116,7 +117,7 @@ impl HubLink {
         let connected = self.channel.borrow().clone();
         let none =
             || Error::Hub { op, source: Box::new(tonic::Status::unavailable("there is no connection to any hub")) };
-        bounded(op, call(Client::new(connected.ok_or_else(none)?))).await
+        with_timeout(op, call(Client::new(connected.ok_or_else(none)?))).await
     }
 
     /// Waits for a connection; the caller bounds the wait by its own cancellation.
@@ -128,18 +129,19 @@ impl HubLink {
 }
 
 /// Awaits a call to the hub for at most `CALL_TIMEOUT`. A failure names the operation `op`.
-async fn bounded<T>(op: &'static str, call: impl Future<Output = Result<T, tonic::Status>>) -> Result<T, Error> {
+async fn with_timeout<T>(op: &'static str, call: impl Future<Output = Result<T, tonic::Status>>) -> Result<T, Error> {
     let done = tokio::time::timeout(CALL_TIMEOUT, call).await;
     let done = done.unwrap_or_else(|_| Err(tonic::Status::deadline_exceeded(format!("no answer in {CALL_TIMEOUT:?}"))));
     done.map_err(|source| Error::Hub { op, source: Box::new(source) })
 }
 
-/// The blocks directly below a block.
+/// Decodes a block of a manifest tree, and returns the hashes of the blocks that it refers to.
 fn children(hash: BlockHash, bytes: &[u8]) -> Result<Vec<BlockHash>, Error> {
     decode(bytes).map(|node| node.below()).map_err(|source| Error::Decode { block: hash, source })
 }
 
-/// Uploads the blocks of a version that the hub lacks. They count against the limit of `namespace`, unless it is empty.
+/// Uploads the blocks of a version that the hub lacks. They count against the hub's limit for `namespace`; an empty
+/// name charges no namespace.
 ///
 /// # Errors
 /// If a block is missing locally, or the hub rejects one.
@@ -173,13 +175,13 @@ async fn push_missing(link: &HubLink, blocks: &BlockStore, root: Root, namespace
             {
                 let data = read_block(&store, root, hash)?;
                 bytes += data.len();
-                batch.push(Block { hash: name(&hash), data, namespace: namespace.clone(), more: Vec::new() });
+                batch.push(Block { hash: hash_to_wire(&hash), data, namespace: namespace.clone(), more: Vec::new() });
             }
             Ok::<_, Error>((batch, lacking))
         };
         let (batch, rest) = fluvial_runtime::spawn_blocking(read).await.map_err(|_| Error::Ending { op: OP })??;
         lacking = rest;
-        match bounded(OP, client.put_blocks(RequestStream::new(tokio_stream::iter(batch)))).await {
+        match with_timeout(OP, client.put_blocks(RequestStream::new(tokio_stream::iter(batch)))).await {
             Err(Error::Hub { source, .. }) if source.code() == tonic::Code::ResourceExhausted => {
                 return Err(Error::NoRoom(source.message().to_owned()));
             }
@@ -189,7 +191,7 @@ async fn push_missing(link: &HubLink, blocks: &BlockStore, root: Root, namespace
     Ok(())
 }
 
-fn name(hash: &BlockHash) -> Bytes {
+fn hash_to_wire(hash: &BlockHash) -> Bytes {
     Bytes::copy_from_slice(hash.as_bytes())
 }
 
@@ -212,10 +214,11 @@ async fn missing(link: &HubLink, blocks: &BlockStore, root: Root) -> Result<Vec<
     while !level.is_empty() {
         let mut next = Vec::new();
         for names in level.chunks(NAMES_PER_CALL) {
-            let hashes = names.iter().map(name).collect();
+            let hashes = names.iter().map(hash_to_wire).collect();
             let names: HashSet<&BlockHash> = names.iter().collect();
             let mut client = link.client(OP).await?;
-            let answer = bounded(OP, client.missing_blocks(BlockNames { hashes })).await?.into_inner();
+            let answer = with_timeout(OP, client.missing_blocks(BlockNames { hashes })).await?.into_inner();
+            // Accept only hashes that were asked for.
             let reported_missing: Vec<BlockHash> = answer
                 .hashes
                 .iter()
@@ -223,13 +226,14 @@ async fn missing(link: &HubLink, blocks: &BlockStore, root: Root) -> Result<Vec<
                 .filter(|hash| names.contains(hash))
                 .collect();
             let store = blocks.clone();
-            let below = move || {
-                let below = |hash: &BlockHash| children(*hash, &read_block(&store, root, *hash)?);
-                let found: Vec<_> = reported_missing.iter().map(below).collect::<Result<_, Error>>()?;
+            // The children of the missing blocks form the next level to ask about.
+            let read_children = move || {
+                let children_of = |hash: &BlockHash| children(*hash, &read_block(&store, root, *hash)?);
+                let found: Vec<_> = reported_missing.iter().map(children_of).collect::<Result<_, Error>>()?;
                 Ok::<_, Error>((reported_missing, found))
             };
             let (reported_missing, found) =
-                fluvial_runtime::spawn_blocking(below).await.map_err(|_| Error::Ending { op: OP })??;
+                fluvial_runtime::spawn_blocking(read_children).await.map_err(|_| Error::Ending { op: OP })??;
             lacking.extend(reported_missing);
             next.extend(found.into_iter().flatten().filter(|child| queried.insert(*child)));
         }
@@ -251,6 +255,7 @@ pub async fn pull_all(link: &HubLink, blocks: &BlockStore, roots: &[Root]) -> Re
     let mut wanted: Vec<BlockHash> = roots.iter().map(|root| root.block()).collect();
     let mut seen: HashSet<BlockHash> = wanted.iter().copied().collect();
     while !wanted.is_empty() {
+        // Look up one batch locally. The children of every block, whether local or fetched, are wanted next.
         let next = wanted.split_off(wanted.len().saturating_sub(CONCURRENT_CALLS * NAMES_PER_CALL));
         let store = blocks.clone();
         let read_local = move || {
@@ -268,6 +273,7 @@ pub async fn pull_all(link: &HubLink, blocks: &BlockStore, roots: &[Root]) -> Re
         let (mut below, mut lacking) =
             fluvial_runtime::spawn_blocking(read_local).await.map_err(|_| Error::Ending { op: PULL })??;
         while !lacking.is_empty() {
+            // The hub may answer only a part of each request, so repeat until all blocks have arrived.
             let shares = lacking.chunks(lacking.len().div_ceil(CONCURRENT_CALLS));
             let fetched = futures::future::try_join_all(shares.map(|share| download(link, blocks, share))).await?;
             let fetched: HashMap<BlockHash, Bytes> = fetched.into_iter().flatten().collect();
@@ -281,7 +287,10 @@ pub async fn pull_all(link: &HubLink, blocks: &BlockStore, roots: &[Root]) -> Re
     Ok(())
 }
 
-/// Fetches the first of `hashes` from the hub, with as many of the others as the hub sends, and stores them.
+/// Requests `hashes` from the hub in one call, and stores and returns the blocks that arrive.
+///
+/// The first block is required; the hub may omit others. Blocks are matched by hashing their contents, which verifies
+/// them.
 async fn download(
     link: &HubLink,
     blocks: &BlockStore,
@@ -289,8 +298,8 @@ async fn download(
 ) -> Result<HashMap<BlockHash, Bytes>, Error> {
     let Some((first, others)) = hashes.split_first() else { return Ok(HashMap::new()) };
     let mut client = link.client(PULL).await?;
-    let request = BlockRequest { hash: name(first), more: others.iter().map(name).collect() };
-    let Block { data, more, .. } = bounded(PULL, client.get_block(request)).await?.into_inner();
+    let request = BlockRequest { hash: hash_to_wire(first), more: others.iter().map(hash_to_wire).collect() };
+    let Block { data, more, .. } = with_timeout(PULL, client.get_block(request)).await?.into_inner();
     let mut sent: HashMap<_, _> = more.into_iter().chain([data]).map(|bytes| (BlockHash::of(&bytes), bytes)).collect();
     let fetched: HashMap<_, _> = hashes.iter().filter_map(|hash| sent.remove_entry(hash)).collect();
     if !fetched.contains_key(first) {
@@ -303,8 +312,10 @@ async fn download(
     Ok(fetched)
 }
 
-/// Like [`pull_all`], for work on a few changed paths. Each version is checked only the first time. It is then marked
-/// as held in the block store, which protects its blocks from garbage collection.
+/// Fetches the missing blocks of these versions, but skips versions that were pulled this way before. It is meant for
+/// frequent work on a few changed paths.
+///
+/// Each version is then marked as held in the block store, which protects its blocks from garbage collection.
 pub async fn pull_once(link: &HubLink, blocks: &BlockStore, roots: &[Root]) -> Result<(), Error> {
     let new: Vec<Root> = roots.iter().copied().filter(|root| !blocks.holds(*root)).collect();
     pull_all(link, blocks, &new).await?;
@@ -312,8 +323,10 @@ pub async fn pull_once(link: &HubLink, blocks: &BlockStore, roots: &[Root]) -> R
     Ok(())
 }
 
-/// Like [`pull_all`], for a full pass or scan. A version that the store already holds is only checked, because pulling
-/// it would keep its blocks for days after the next version has replaced it.
+/// Fetches the missing blocks of these versions, for a full pass or scan.
+///
+/// A version that the store already holds intact is not pulled, because pulling marks its blocks to be kept for days,
+/// even after a newer version replaces it.
 pub async fn pull_unless_intact(link: &HubLink, blocks: &BlockStore, roots: &[Root]) -> Result<(), Error> {
     let store = blocks.clone();
     let roots = roots.to_vec();
@@ -324,6 +337,7 @@ pub async fn pull_unless_intact(link: &HubLink, blocks: &BlockStore, roots: &[Ro
 /// Fetches the manifests of kept versions as their readers need them.
 pub(crate) struct Fetcher(pub HubLink, pub BlockStore);
 
+/// Converts a failure to fetch a manifest into a transfer error that reports the hub as unreachable.
 pub(crate) fn not_fetched(error: Error) -> TransferError {
     TransferError::Unreachable { op: "fetch a manifest from", backend: "the hub".to_owned(), why: chain(&error) }
 }
@@ -373,7 +387,8 @@ pub async fn fetch_with(
     Ok((first, fetched.into_values().collect()))
 }
 
-/// Answers a hub that has lost blocks: an encoded [`Block`] with about a megabyte of those that are stored here.
+/// Looks up the blocks `names` locally, for a hub that has lost them. Returns an encoded [`Block`] message with up to 1
+/// MiB of the blocks that were found.
 pub(crate) async fn find(blocks: BlockStore, names: BlockNames) -> Bytes {
     let read = move || {
         let hashes = names.hashes.iter().take(NAMES_PER_CALL).filter_map(|name| name[..].try_into().ok());

@@ -26,7 +26,8 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(15);
 
 #[derive(Default)]
 struct State {
-    /// The jobs whose rows have changed since their last backup, each with the gate of its copy.
+    /// The jobs whose rows have changed since their last backup, each with the `Gate` through which its Storage is
+    /// written.
     changed: HashMap<String, Gate>,
     /// For each job that this process has backed up, the earliest time of the next backup.
     not_before: HashMap<String, Instant>,
@@ -67,6 +68,7 @@ impl JournalBackups {
         };
         for (job, gate) in due {
             let started = Instant::now();
+            // Take the job out of the queue. Dropping `retry` puts it back, unless `retry.forget()` was called.
             let retry = Retry { backups: self, job: &job, gate: self.state().changed.remove(&job) };
             match gate.save_journal(&job).await {
                 Ok(()) => retry.forget(),
@@ -96,8 +98,8 @@ pub(crate) struct Backup<'a> {
 }
 
 impl Backup<'_> {
-    /// Runs a pass. It requests backups while the pass copies, and a last one afterwards unless the pass found nothing
-    /// to do.
+    /// Runs a pass, and queues backups of its journal: periodically once the listing has ended, and again at the end
+    /// unless the pass found nothing to do.
     pub(crate) async fn during(
         &self,
         mut pass: impl Future<Output = Result<CopyReport, TransferError>> + Unpin,
@@ -127,6 +129,7 @@ struct Retry<'a> {
 }
 
 impl Retry<'_> {
+    /// Disarms the guard, so that the request is not put back into the queue.
     fn forget(mut self) {
         self.gate = None;
     }

@@ -89,7 +89,7 @@ impl Ledger {
 
     /// As [`Self::open`], with a choice of where secret values are kept.
     pub fn open_with(dir: &Path, secrets: &SecretStorage) -> Result<Self, Error> {
-        let private = |name: &str, op: &'static str| {
+        let open_private = |name: &str, op: &'static str| {
             let file = dir.join(name);
             OpenOptions::new()
                 .create(true)
@@ -100,7 +100,7 @@ impl Ledger {
                 .open(&file)
                 .map_err(|source| Error::File { op, file: file.display().to_string(), source })
         };
-        let lock = private("agent.lock", "open lock")?;
+        let lock = open_private("agent.lock", "open lock")?;
         match lock.try_lock() {
             Ok(()) => {}
             Err(TryLockError::WouldBlock) => return Err(Error::Locked { dir: dir.display().to_string() }),
@@ -110,10 +110,10 @@ impl Ledger {
             }
         }
         // Create the file before SQLite does: the WAL and SHM files inherit its mode.
-        drop(private("ledger.db", "make")?);
+        drop(open_private("ledger.db", "make")?);
         if let SecretStorage::Memory(Some(file)) = secrets {
-            // `file` is absolute, so `private` does not put it into `dir`.
-            drop(private(&file.to_string_lossy(), "make")?);
+            // `file` is absolute, so `open_private` does not put it into `dir`.
+            drop(open_private(&file.to_string_lossy(), "make")?);
         }
         let (connection, held) = rows::open(&dir.join("ledger.db"), secrets).map_err(|fault| fault.during("open"))?;
         let inner = Inner {
@@ -157,7 +157,10 @@ impl Ledger {
         self.inner.held.locked()
     }
 
-    /// Persists the changes from `decide`, applies them in memory, and notifies subscribers.
+    /// Runs `decide` on the current state, persists the changes that it returns, applies them in memory and notifies
+    /// subscribers.
+    ///
+    /// Returns the other value from `decide`. Secrets that are no longer used are erased from the file.
     fn write<T, C: IntoIterator<Item = Change>>(
         &self,
         op: &'static str,
@@ -212,14 +215,16 @@ impl Ledger {
         })
     }
 
-    /// Forgets the hubs' epoch and the agent's position in it. This is needed after a join, because another fleet
-    /// counts both from zero.
+    /// Forgets the hubs' epoch (which identifies their store's history) and the agent's position in it. This is needed
+    /// after a join, because another fleet counts both from zero.
     pub fn forget_epoch(&self) -> Result<(), Error> {
         self.write("forget epoch", |_| ((), [Change::NewestEpoch(0), Change::Position(Position::default())]))
     }
 
-    /// Stores an assignment if its generation is acceptable. `same_history` is false during a full sync with a
-    /// different epoch, where a lower generation is not stale.
+    /// Stores an assignment unless it is stale or contradicts the stored one, and returns that decision.
+    ///
+    /// `same_history` is false during a full sync from a hub with another epoch, such as one restored from a backup. A
+    /// lower generation is then accepted too.
     pub fn assign(&self, incoming: &Assignment, same_history: bool) -> Result<Acceptance, Error> {
         self.write("assign", |state| {
             let stored = state.get(&incoming.id).map(|entry| &*entry.assignment);
@@ -253,7 +258,8 @@ impl Ledger {
         })
     }
 
-    /// Advances to `position`. Passing `mentioned` completes a full sync and unassigns everything not in it.
+    /// Records that the hub's assignments have been received up to `position`. At the end of a full sync, `mentioned`
+    /// has the ids that the hub sent, and all other assignments become unassigned.
     pub fn synced(&self, position: Position, mentioned: Option<&HashSet<String>>) -> Result<(), Error> {
         self.write("note position", |state| {
             let assignments = state.all().map(|entry| &*entry.assignment);
@@ -319,7 +325,8 @@ impl Ledger {
         })
     }
 
-    /// Sets an assignment's latest report, if it is still at this generation.
+    /// Stores an assignment's latest report, to be sent to the hub. Does nothing if the assignment is unassigned or has
+    /// another generation, or if the report equals the last one.
     pub fn report(&self, id: &str, generation: u64, report: &Report) -> Result<(), Error> {
         // Seed the sequence from the clock, so that it keeps increasing even if the ledger was lost.
         let now = u64::try_from(Timestamp::now().as_microsecond()).unwrap_or_default();
@@ -342,8 +349,8 @@ impl Ledger {
         self.state().get(id).and_then(|entry| entry.last_report.as_deref().cloned())
     }
 
-    /// Returns up to `limit` reports that the hub has not stored. The assignments in `busy` are skipped, and the
-    /// namespaces with the fewest busy assignments come first.
+    /// Returns up to `limit` reports that the hub has not stored. `busy` has the assignments whose reports are being
+    /// sent; they are skipped, and namespaces with fewer of them come first.
     pub fn unsent(&self, limit: usize, busy: &HashSet<String>) -> Vec<Unsent> {
         let state = self.state();
         let free = state.unsent_in_turns(limit, busy);
@@ -378,7 +385,8 @@ impl Ledger {
     }
 }
 
-/// The old secret values of the assignment that a change replaces or removes, if the values differ afterwards.
+/// Returns all previous secret values of the assignment that `change` replaces or removes. The list is empty if its
+/// secrets stay the same.
 fn dropped_secrets(state: &LedgerState, change: &Change) -> Vec<String> {
     let (id, new_secrets) = match change {
         Change::Assign(new) => (&new.id, Some(&new.secrets)),

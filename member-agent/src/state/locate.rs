@@ -37,7 +37,9 @@ pub fn location(endpoint: &Endpoint, secrets: &Secrets, context: &TransferContex
     location_for(Access::Write, endpoint, secrets, context)
 }
 
-/// The location of an endpoint. Through `context`, it shares connections and tokens with the agent's other locations.
+/// Resolves an endpoint to a location with its secret values, after checking that it may be used for `access`.
+///
+/// Through `context`, it shares connections and tokens with the agent's other locations.
 ///
 /// # Errors
 /// [`Error::NotLent`], [`Error::Refused`] and [`Error::NoSecret`].
@@ -69,6 +71,8 @@ pub fn location_for(
     if endpoint.uri.is_folder() {
         location.selection.folder_access.clone_from(&endpoint.folder_access);
     }
+    // One option names a local file, directly or through a secret. The endpoint's user must be allowed to use that
+    // file.
     let option = Endpoint::PATH_OPTION;
     let secret = location.secrets.get(option).map(ExposeSecret::expose_secret);
     for file in location.options.get(option).map(String::as_str).into_iter().chain(secret) {
@@ -100,6 +104,7 @@ pub fn mount(endpoint: &Endpoint, secrets: &Secrets, context: &TransferContext) 
 pub fn mounts(endpoints: &[Endpoint], secrets: &Secrets, context: &TransferContext) -> Result<Vec<SourceMount>, Error> {
     let mut mounts =
         endpoints.iter().map(|endpoint| mount(endpoint, secrets, context)).collect::<Result<Vec<_>, _>>()?;
+    // Tell the source at the root which paths the other sources supply.
     let others = mounts.iter().filter(|mount| !mount.path.is_root()).map(|mount| mount.path.to_string()).collect();
     if let Some(top) = mounts.iter_mut().find(|mount| mount.path.is_root()) {
         top.location.selection.nested = others;

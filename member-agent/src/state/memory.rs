@@ -29,28 +29,30 @@ impl MemoryLimit {
         (bytes >= Self::MIN).then_some(Self(bytes))
     }
 
+    /// The size in bytes of this many shares. The memory beyond the base footprint is divided into `SHARES` equal
+    /// shares.
     fn shares(self, shares: u64) -> u64 {
         (self.0 - PROGRAM) / SHARES * shares
     }
 
     /// The cache's in-flight limits for source fetches, peer requests and uncached reads.
     pub(crate) fn in_flight(self) -> InFlight {
-        let two = self.shares(2);
+        let bytes_each = self.shares(2);
         InFlight {
-            parts: u32::try_from(two / PART_BYTES).unwrap_or(u32::MAX),
-            asked: count(two / RANGE_BYTES),
-            pieces: count(two / PIECE_BYTES),
+            parts: u32::try_from(bytes_each / PART_BYTES).unwrap_or(u32::MAX),
+            asked: saturating_usize(bytes_each / RANGE_BYTES),
+            pieces: saturating_usize(bytes_each / PIECE_BYTES),
         }
     }
 
     /// How many ranges are served to the cluster's nodes at a time.
     pub(crate) fn served(self) -> usize {
-        count(self.shares(2) / RANGE_BYTES)
+        saturating_usize(self.shares(2) / RANGE_BYTES)
     }
 
     /// How many chunks are read for agents of other clusters at a time.
     pub(crate) fn relayed(self) -> usize {
-        count(self.shares(1) / CHUNK)
+        saturating_usize(self.shares(1) / CHUNK)
     }
 
     /// Bytes that each of [`COPIES`] copies may have in flight.
@@ -65,7 +67,7 @@ impl Default for MemoryLimit {
     }
 }
 
-fn count(number: u64) -> usize {
+fn saturating_usize(number: u64) -> usize {
     usize::try_from(number).unwrap_or(usize::MAX)
 }
 

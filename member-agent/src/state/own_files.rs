@@ -14,8 +14,10 @@ pub(crate) fn protect_data_dir(data_dir: &Path) {
     AGENT_ENTRIES.iter().for_each(|name| protect(&data_dir.join(name)));
 }
 
-/// Closes an agent's data directory and cache tiers to users. If such a directory contains `local`, the root that
-/// datasets may use, only Fluvial's own entries in it are closed.
+/// Forbids users' datasets and mounts to use the agent's `directories` and the mount points of jobs.
+///
+/// `local` is the root that datasets may use. If one of the directories contains it, only Fluvial's own entries in that
+/// directory are forbidden.
 pub(crate) fn close_to_users(directories: &[PathBuf], local: Option<&Path>) {
     close(Path::new(JOB_MOUNTS));
     local.into_iter().for_each(keep_open);

@@ -39,7 +39,8 @@ pub struct Rates {
 pub(crate) struct OperationRate(LeaseSender);
 
 impl Rates {
-    /// Applies a rate update from the hub.
+    /// Applies a rate update from the hub. An operation that the update omits is forgotten, unless a transfer still
+    /// uses its lease.
     pub(crate) fn receive(&self, rates: v1::Rates) {
         let until = Instant::now() + Duration::from_millis(rates.lease_ms);
         let mut senders = self.senders.locked();
@@ -68,7 +69,8 @@ impl Rates {
 }
 
 impl OperationRate {
-    /// Bytes per second; `None` without a cap.
+    /// The current limit in bytes per second, which is reduced once the lease has expired. `None` if there is no lease
+    /// or no cap.
     pub(crate) fn now(&self) -> Option<u64> {
         let lease = (*self.0.borrow())?;
         let share = lease.share?;

@@ -32,7 +32,7 @@ use crate::state::blocks::{Client, HubLink};
 const TICK: Duration = Duration::from_secs(1);
 /// How often the agent records which datasets pods have mounted.
 const MOUNTED_INTERVAL: Duration = Duration::from_secs(4);
-/// A node's equivalent of [`REPORT_INTERVAL`].
+/// The longest pause between a node's reports on one dataset. The cluster's agent uses [`REPORT_INTERVAL`] instead.
 const NODE_INTERVAL: Duration = Duration::from_secs(3);
 /// The pause after a report has failed.
 const RETRY_DELAY: Duration = Duration::from_secs(3);
@@ -69,7 +69,8 @@ impl Meter {
         self.counters.locked().entry(consumer).or_default().clone()
     }
 
-    /// Saves the usage report of a node or a reader pod. A pod may report only on its own dataset, whose uid is `only`.
+    /// Saves the usage report of a node or a reader pod. For a pod, `only` is the uid of its dataset, and a report that
+    /// names another dataset or a user is refused.
     pub(crate) async fn receive(self: &Arc<Self>, report: &UsageReport, only: Option<&str>) -> Result<(), Status> {
         let Batch { id, entries, .. } = decode(&report.batch, Timestamp::now()).map_err(Status::invalid_argument)?;
         let is_allowed =
@@ -80,7 +81,8 @@ impl Meter {
         self.with_outbox(move |_, outbox| outbox.add(Some(&id), &entries)).await
     }
 
-    /// Saves and reports until dropped. `in_pods` lists the datasets that pods on this machine have mounted.
+    /// Saves the read counters and sends usage reports, both periodically, until the future is dropped. `in_pods` lists
+    /// the datasets that pods on this machine have mounted.
     pub(crate) async fn run(self: Arc<Self>, in_pods: impl Fn() -> Vec<DatasetKey> + Sync) {
         let saving = async {
             let mut noted = Instant::now();
@@ -93,7 +95,10 @@ impl Meter {
                     noted = Instant::now();
                 }
                 let saved = self.with_outbox(move |meter, outbox| meter.save(outbox, &mounted)).await;
-                if let (Err(status), false) = (&saved, is_failing) {
+                // Warn only at the first of a series of failures.
+                if let Err(status) = &saved
+                    && !is_failing
+                {
                     tracing::warn!("cannot save usage; it is kept in memory: {}", status.message());
                 }
                 is_failing = saved.is_err();
@@ -151,7 +156,8 @@ impl Meter {
         })
     }
 
-    /// Sends the batches that are due.
+    /// Sends the usage batches that are due, until none is left. A batch that is refused as invalid is dropped; after
+    /// any other error it stays for the next call.
     async fn report(self: &Arc<Self>) -> Result<(), Status> {
         let _sending = self.sending.lock().await;
         loop {

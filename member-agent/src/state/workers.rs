@@ -18,7 +18,8 @@ use tokio::sync::watch;
 /// The dataset placement rules that each node fails, by node.
 pub type Unmet = HashMap<String, BTreeSet<String>>;
 
-/// The rules that a node must meet to have the folders among a dataset's sources.
+/// Returns one placement rule for each host directory among a dataset's sources. A node that fails such a rule does not
+/// have that directory.
 pub(crate) fn folder_rules(dataset: &DatasetKey, sources: &[Endpoint]) -> Vec<String> {
     let folders = sources.iter().filter(|source| source.uri.is_folder());
     folders.map(|source| folder_rule(&dataset.namespace, &dataset.name, &source.uri)).collect()
@@ -72,7 +73,7 @@ impl Workers {
 
     /// Records a dataset's placement constraints.
     pub fn set_desired(&self, cache: &CacheWork) {
-        self.requirements(&cache.dataset.uid, WorkerRequirements::of(cache));
+        self.set_requirements(&cache.dataset.uid, WorkerRequirements::of(cache));
         let rules = folder_rules(&cache.dataset, &cache.sources);
         self.folders.send_modify(|folders| {
             folders.remove(&cache.dataset.uid);
@@ -85,7 +86,7 @@ impl Workers {
         self.folders.borrow().get(uid).is_none_or(|rules| !rules.iter().any(|rule| node.unmet.contains(rule)))
     }
 
-    /// Whether this node is known to fail one of these rules.
+    /// Whether this node is known to fail one of these placement rules.
     pub fn fails_any(&self, rules: &[String]) -> bool {
         self.nodes
             .borrow()
@@ -95,12 +96,13 @@ impl Workers {
 
     /// Forgets the dataset with this uid.
     pub fn forget(&self, uid: &str) {
-        self.requirements(uid, WorkerRequirements::default());
+        self.set_requirements(uid, WorkerRequirements::default());
         self.folders.send_modify(|folders| drop(folders.remove(uid)));
     }
 
-    /// Sets a dataset's requirements for workers. If that affects exclusive nodes, the node list is published again.
-    fn requirements(&self, uid: &str, requirements: WorkerRequirements) {
+    /// Sets a dataset's requirements for workers. If they change and the dataset reserves nodes exclusively, before or
+    /// afterwards, the node list is published again.
+    fn set_requirements(&self, uid: &str, requirements: WorkerRequirements) {
         let exclusive = requirements.exclusive || self.requirements_of(uid).exclusive;
         let changed = self.by_dataset.send_if_modified(|known| {
             if known.get(uid).unwrap_or(&WorkerRequirements::default()) == &requirements {
@@ -129,7 +131,8 @@ impl Workers {
         });
     }
 
-    /// Whether this node is known to have been deleted from Kubernetes.
+    /// Whether the named node is known to have been deleted from Kubernetes: the operator has evaluated the nodes, and
+    /// it was not among them.
     pub fn is_deleted(&self, node: &str) -> bool {
         self.unmet.borrow().as_ref().is_some_and(|known| !known.is_empty() && !known.contains_key(node))
     }
@@ -139,9 +142,10 @@ impl Workers {
         self.unmet.subscribe()
     }
 
-    /// Annotates the node list with unmet rules and exclusive reservations. Earlier reservations are kept only if
-    /// `is_settled`: after a restart, the first nodes to reconnect must not keep datasets that belong on nodes which
-    /// reconnect later.
+    /// Records in each node the placement rules that it fails, and the datasets that reserve it exclusively.
+    ///
+    /// Earlier reservations are kept only if `is_settled`. After a restart, the first nodes to reconnect must not keep
+    /// datasets that belong on nodes which reconnect later.
     pub fn mark(&self, nodes: &mut [Node], is_settled: bool) {
         let unmet = self.unmet.borrow();
         for node in nodes.iter_mut() {
@@ -202,20 +206,20 @@ impl Workers {
         if let Some(named) = &requirements.named {
             return named.contains(&self.own);
         }
-        // The node list may be incomplete. That never makes a worker take itself for a non-worker, because a node that
-        // ranks among the first of all nodes also does so in any subset.
+        // A node that is missing from the list assumes that it is a worker. An incomplete list cannot make a real
+        // worker answer false: a node that ranks among the first of all nodes also does so in any subset.
         requirements.replicas != Some(0)
             && (!nodes.iter().any(is_own) || peer_cache::workers(&nodes, uid, &requirements).into_iter().any(is_own))
     }
 
-    /// Waits until this node's worker status for the dataset equals `kept`.
-    pub async fn until_worker_status(&self, uid: &str, kept: bool) {
+    /// Waits until this node is a worker for the dataset, or, if `is_worker` is false, until it is not.
+    pub async fn until_worker_status(&self, uid: &str, is_worker: bool) {
         let mut nodes = self.nodes.clone();
         let mut by_dataset = self.by_dataset.subscribe();
         loop {
             nodes.borrow_and_update();
             by_dataset.borrow_and_update();
-            if self.is_local_worker(uid) == kept {
+            if self.is_local_worker(uid) == is_worker {
                 return;
             }
             tokio::select! {
@@ -231,7 +235,7 @@ impl Workers {
         self.nodes.borrow().iter().any(|node| self.is_other(node))
     }
 
-    /// The first peer that satisfies `good`.
+    /// Returns the first other node that has a cache, can be dialled and satisfies `good`.
     pub fn other(&self, good: impl Fn(&Node) -> bool) -> Option<Node> {
         self.nodes.borrow().iter().find(|node| self.is_other(node) && good(node)).cloned()
     }
@@ -277,17 +281,17 @@ mod tests {
             let nodes = watch::Sender::default();
             let workers = Workers::new(&own.name, nodes.subscribe());
             assert!(workers.is_local_worker("set"), "there is no limit");
-            workers.requirements("set", some(1));
+            workers.set_requirements("set", some(1));
             assert!(workers.is_local_worker("set"), "nobody else is known");
             nodes.send_replace(all.clone());
             assert_eq!(workers.is_local_worker("set"), own.name == worker);
             assert_eq!(workers.of("set").iter().map(|node| &node.name).collect::<Vec<_>>(), [&worker]);
-            workers.requirements("set", some(0));
+            workers.set_requirements("set", some(0));
             assert!(!workers.is_local_worker("set"));
             workers.forget("set");
             assert!(workers.is_local_worker("set") && workers.of("set").len() == 3);
             for requirements in [WorkerRequirements::default(), some(0), some(2), some(9)] {
-                workers.requirements("set", requirements);
+                workers.set_requirements("set", requirements);
                 assert_eq!(workers.count("set"), workers.of("set").len());
             }
         }
@@ -299,7 +303,7 @@ mod tests {
         let reserved = |order: [&str; 3], is_settled| {
             let list = watch::Sender::default();
             let workers = Workers::new("agent", list.subscribe());
-            workers.requirements("alone", WorkerRequirements { exclusive: true, ..some(1) });
+            workers.set_requirements("alone", WorkerRequirements { exclusive: true, ..some(1) });
             for connected in 1..=order.len() {
                 let mut nodes: Vec<Node> = order[..connected].iter().map(|name| node(name)).collect();
                 workers.mark(&mut nodes, is_settled);
@@ -316,13 +320,13 @@ mod tests {
     #[test]
     fn node_list_carries_placement_constraints() {
         let workers = Workers::new("a", watch::Sender::default().subscribe());
-        workers.requirements("set", WorkerRequirements { rule: Some("gpu".into()), ..some(2) });
-        workers.requirements("alone", WorkerRequirements { exclusive: true, ..some(1) });
+        workers.set_requirements("set", WorkerRequirements { rule: Some("gpu".into()), ..some(2) });
+        workers.set_requirements("alone", WorkerRequirements { exclusive: true, ..some(1) });
         workers.set_unmet(HashMap::from([("a".to_owned(), BTreeSet::from(["gpu".to_owned()]))]));
         let mut all = ["a", "b", "c"].map(node);
         workers.mark(&mut all, true);
         let other = Workers::new("b", watch::Sender::new(all.to_vec()).subscribe());
-        other.requirements("set", WorkerRequirements { rule: Some("gpu".into()), ..some(2) });
+        other.set_requirements("set", WorkerRequirements { rule: Some("gpu".into()), ..some(2) });
         let alone = all.iter().position(|node| node.only.as_deref() == Some("alone")).unwrap();
         assert_eq!(other.count("set"), if alone == 0 { 2 } else { 1 });
         assert!(other.of("set").iter().all(|node| node.name != "a" && node.name != all[alone].name));
@@ -334,9 +338,9 @@ mod tests {
         let other = all.iter().find(|node| node.name != peer_cache::workers(&all, "set", &some(1))[0].name).unwrap();
         let nodes = watch::Sender::default();
         let workers = Workers::new(&other.name, nodes.subscribe());
-        workers.requirements("set", some(0));
+        workers.set_requirements("set", some(0));
         let turns = async {
-            tokio::join!(workers.until_worker_status("set", true), async { workers.requirements("set", some(1)) });
+            tokio::join!(workers.until_worker_status("set", true), async { workers.set_requirements("set", some(1)) });
             tokio::join!(workers.until_worker_status("set", false), async { nodes.send_replace(all.clone()) });
         };
         tokio::time::timeout(std::time::Duration::from_secs(10), turns).await.unwrap();

@@ -9,12 +9,13 @@ const SHORTEST: Duration = Duration::from_millis(200);
 /// Maximum backoff.
 const MAX_BACKOFF: Duration = Duration::from_secs(15);
 
-/// Exponential backoff with full jitter after `failures` consecutive failures, never below the minimum.
+/// Returns the delay after `failures` consecutive failures: an exponential backoff, scaled by the random value `chance`
+/// (0 to 1), and never below the minimum.
 pub fn after(failures: u32, chance: f64) -> Duration {
     Backoff::new(SHORTEST, MAX_BACKOFF).delay_after(failures).mul_f64(chance.clamp(0.0, 1.0)).max(SHORTEST)
 }
 
-/// Applies ±25% jitter.
+/// Returns 0.75 to 1.25 times `pause`, depending on the random value `chance` (0 to 1).
 pub fn spread(pause: Duration, chance: f64) -> Duration {
     pause.mul_f64(0.75 + 0.5 * chance.clamp(0.0, 1.0))
 }

@@ -50,7 +50,8 @@ pub struct Uplink {
     pub pod: Option<PodConfig>,
     pub ledger: Ledger,
     pub credentials: Arc<Reloadable>,
-    /// Whether the latest certificate was not valid yet when it arrived.
+    /// Whether this machine's clock seems to lag behind the hub's: the latest certificate was not valid yet when it
+    /// arrived.
     pub is_behind_hub: std::sync::atomic::AtomicBool,
     pub denied: Denials,
     pub dialler: Dialler,

@@ -36,7 +36,7 @@ async fn ask(uplink: &Uplink, question: &HubRequest) -> Result<Answer, Status> {
     for hub in &uplink.agent.hubs {
         match tokio::time::timeout(RESPONSE_TIMEOUT, Box::pin(ask_hub(uplink, hub, question))).await {
             Ok(Ok(answer)) => return Ok(answer),
-            // A refusal is more informative than another hub being unreachable.
+            // Keep an earlier hub's refusal as the error: it says more than a later hub's failure.
             _ if matches!(last.code(), Code::Unauthenticated | Code::PermissionDenied) => {}
             Ok(Err(status)) => last = status,
             Err(_) => last = Status::deadline_exceeded(format!("hub {hub} did not answer within {RESPONSE_TIMEOUT:?}")),
@@ -45,6 +45,7 @@ async fn ask(uplink: &Uplink, question: &HubRequest) -> Result<Answer, Status> {
     Err(last)
 }
 
+/// Connects to one hub, and sends it the request.
 async fn ask_hub(uplink: &Uplink, hub: &str, question: &HubRequest) -> Result<Answer, Status> {
     let channel = connect::connect(hub, uplink.credentials.client_config()).await;
     let channel = channel.map_err(|error| Status::unavailable(chain(&error)))?;

@@ -30,17 +30,22 @@ pub struct Logs {
     pub kubernetes: Option<Kubernetes>,
 }
 
+/// Builds a permanent problem, which is not retried.
 fn problem(reason: Reason, message: String) -> Problem {
     Problem { reason, message, retrying: false }
 }
 
-/// The reply to a query rejected because too many are in flight.
+/// Builds the reply that rejects a query because too many are queued. A call to a source gets the reason `Busy`, and
+/// any other query `Unreachable`.
 pub(super) fn busy(ask: &Ask) -> AskReply {
     let reason = if matches!(ask.question, Some(Question::SourceCall(_))) { Reason::Busy } else { Reason::Unreachable };
     reply(ask.id, Err(problem(reason, "the agent is handling too many requests at once; try again".to_owned())))
 }
 
-/// Answers a query. `process` identifies this agent process.
+/// Answers a query from the hub, by passing it to the component for its kind.
+///
+/// `process` is the id of this agent process. A query is refused as unsupported if its component (`files` or `machine`)
+/// is absent.
 pub(super) async fn answer(
     ask: Ask,
     process: Bytes,
@@ -92,7 +97,7 @@ fn reply(id: u64, answer: Result<Bytes, Problem>) -> AskReply {
     }
 }
 
-/// Returns the start offset (big-endian u64) followed by the log data.
+/// Reads a range of a job's log. Returns the offset at which the data starts (a big-endian u64), followed by the data.
 async fn read_log(ReadLog { operation, offset, length }: ReadLog, logs: Logs) -> Result<Bytes, Problem> {
     let failed = |why: String| problem(Reason::Internal, format!("read log: {why}"));
     // Validate the operation id, which becomes part of a path.

@@ -2,7 +2,8 @@
 
 use super::context::Uplink;
 
-/// The commands that an administrator must run.
+/// Returns the instructions that tell an administrator how to join this agent again. They depend on whether it is a
+/// pod, a node or a cluster's agent.
 pub(super) fn instructions(uplink: &Uplink) -> String {
     let agent = &uplink.agent;
     if uplink.pod.is_some() {

@@ -43,8 +43,10 @@ pub(super) fn schedule(uplink: &Uplink, jitter: f64) -> Result<Schedule, Renewal
     Ok(Schedule { due_in, retry_delay })
 }
 
-/// Whether the certificate is not valid yet because a clock was ahead when it was issued, so that a new one would help.
-/// That is not so if it was already invalid on arrival: this machine's clock is then behind the hub's.
+/// Whether the certificate is not valid yet, and a renewal would cure that.
+///
+/// A renewal helps if a clock was ahead when the certificate was issued. It does not help if the certificate was
+/// already not yet valid on arrival, since this machine's clock is then behind the hub's.
 fn is_from_the_future(uplink: &Uplink, leaf: &Verified) -> bool {
     Timestamp::now() < leaf.not_before && !uplink.is_behind_hub.load(Ordering::Relaxed)
 }
@@ -84,6 +86,7 @@ pub(super) async fn renew(uplink: &Uplink, channel: Option<Channel>) -> Result<(
     Ok(())
 }
 
+/// Runs a call that uses the identity files on a blocking thread.
 async fn blocking<T: Send + 'static>(
     call: impl FnOnce() -> Result<T, identity::Error> + Send + 'static,
 ) -> Result<T, RenewalError> {

@@ -85,7 +85,7 @@ pub(super) async fn hold(uplink: &mut Uplink, address: &str) -> Result<Ended, Se
         let channel = channel.map_err(SessionError::Connect)?;
         let position = uplink.ledger.position();
         let newest_epoch = uplink.ledger.newest_epoch();
-        let agent_report = profile(&uplink.profile.borrow_and_update());
+        let agent_report = encode_agent_report(&uplink.profile.borrow_and_update());
         let hello = Hello { epoch: position.epoch, cursor: position.cursor, agent_report, newest_epoch };
         out.try_send(envelope(Outbound::Hello(hello))).map_err(|_| SessionError::Stuck)?;
         let mut client = AgentServiceClient::new(channel.clone());
@@ -115,7 +115,8 @@ pub(super) async fn hold(uplink: &mut Uplink, address: &str) -> Result<Ended, Se
     session.run(channel, received).await
 }
 
-/// Whether to keep `held` when a recovering hub offers different work for its id.
+/// Whether the stored assignment `held` stays although a hub that is recovering from a restore sends different work for
+/// its id. Only active caches and mounts stay.
 fn keeps_existing(held: &Assignment, incoming: &Assignment) -> bool {
     !held.unassigned && held.work != incoming.work && matches!(held.work, Work::Cache(_) | Work::Mount(_))
 }
@@ -124,7 +125,7 @@ fn envelope(message: Outbound) -> AgentMessage {
     AgentMessage { message: Some(message) }
 }
 
-fn profile(report: &AgentReport) -> bytes::Bytes {
+fn encode_agent_report(report: &AgentReport) -> bytes::Bytes {
     report.to_json().expect("strings and numbers serialize to JSON").into()
 }
 
@@ -185,7 +186,7 @@ impl Session<'_> {
                     self.send_reports().await?;
                 }
                 Ok(()) = profiles.changed() => {
-                    let report = profile(&profiles.borrow_and_update());
+                    let report = encode_agent_report(&profiles.borrow_and_update());
                     self.send(Outbound::AgentReport(report)).await?;
                 }
                 () = &mut renewal, if self.welcomed.is_some() => {
@@ -204,7 +205,8 @@ impl Session<'_> {
         }
     }
 
-    /// When to renew, and how long to wait after a failure.
+    /// Returns a timer that fires when the certificate is due for renewal, and the delay before retrying a failed
+    /// renewal. An unreadable certificate is due immediately.
     fn renewal(&self, jitter: f64) -> (Sleep, Duration) {
         let schedule = renew::schedule(self.uplink, jitter).unwrap_or_else(|error| {
             tracing::error!(error = &error as &dyn std::error::Error, "cannot read the current certificate");
@@ -213,6 +215,7 @@ impl Session<'_> {
         (tokio::time::sleep(schedule.due_in), schedule.retry_delay)
     }
 
+    /// Queues a message for the hub. Fails if the queue stays full for `IDLE_TIMEOUT`, or the session is closed.
     async fn send(&self, message: Outbound) -> Result<(), SessionError> {
         let sent = tokio::time::timeout(IDLE_TIMEOUT, self.out.send(envelope(message))).await;
         sent.map_err(|_| SessionError::Stuck)?.map_err(|_| SessionError::Closed)
@@ -302,6 +305,7 @@ impl Session<'_> {
         }
     }
 
+    /// Runs a ledger call on a blocking thread.
     async fn ledger<T: Send + 'static>(
         &self,
         call: impl FnOnce(&Ledger) -> Result<T, crate::state::ledger::Error> + Send + 'static,
@@ -385,6 +389,7 @@ impl Session<'_> {
         {
             return self.acknowledge(id, generation, RECOVERY_REFUSAL.to_owned()).await;
         }
+        // A deliberate bug that tests can switch on: acknowledging before the assignment is on disk.
         if known_bug!(AcknowledgeBeforeLedger) {
             self.acknowledge(id.clone(), generation, String::new()).await?;
         }
@@ -405,12 +410,14 @@ impl Session<'_> {
         self.acknowledge(id, generation, refused).await
     }
 
+    /// Acknowledges an assignment or its withdrawal. `refused` says why it was refused, and is empty if it was
+    /// accepted.
     async fn acknowledge(&self, id: String, generation: u64, refused: String) -> Result<(), SessionError> {
         self.send(Outbound::Ack(Ack { id, generation, refused })).await
     }
 
-    /// Records the position that the hub has reached. At the end of a full sync, everything that it has not mentioned
-    /// is unassigned.
+    /// Records the position that the hub has reached. At the end of a full sync, every assignment that the hub has
+    /// neither sent nor listed in `kept` is unassigned.
     async fn synced(&mut self, Synced { revision, kept }: Synced) -> Result<(), SessionError> {
         if self.hub_recovering {
             // Do not advance the position, so that the next session does a full sync and removes stale assignments.
@@ -424,7 +431,8 @@ impl Session<'_> {
         Ok(())
     }
 
-    /// Sends the pending reports that are not in flight.
+    /// Sends the reports that the hub has not stored, with at most `REPORTS` in flight. A report that has not been
+    /// confirmed in time is sent again.
     async fn send_reports(&mut self) -> Result<(), SessionError> {
         if self.welcomed.is_none() {
             return Ok(());

@@ -10,17 +10,19 @@ use zstd::zstd_safe::CParameter;
 
 /// The size of a frame before compression. Small files share a frame, so that they are compressed together.
 const FRAME: usize = 256 << 10;
-/// A sample consists of this many evenly spaced slices.
+/// The number of evenly spaced slices of a frame that are sampled to test how well it compresses.
 const SLICES: usize = 4;
 const SLICE: usize = 2 << 10;
 /// The zstd level. At this level, one core keeps up with several Gbit/s.
 const LEVEL: i32 = 1;
 /// The sizes of numbers by which bytes may be grouped. A stride of 1 leaves the bytes in their order.
 const STRIDES: [usize; 3] = [1, 2, 4];
-/// The shortest match in a group. Shorter ones occur by chance among exponents, and cost more than the bytes themselves.
+/// zstd's minimum match length in bytes for regrouped data. Shorter matches occur by chance among the exponents of
+/// floats, and take more space to encode than the bytes themselves.
 const SHORTEST_MATCH: u32 = 7;
 
-/// Splits data into frames. There is always at least one frame.
+/// Splits data into frames, and compresses those that shrink. There is always at least one frame. `accepts_stride` says
+/// whether the receiver can decode frames whose bytes were regrouped.
 pub(super) fn encode(mut contents: Bytes, accepts_stride: bool) -> Vec<v1::RelayFrame> {
     let strides = if accepts_stride { &STRIDES[..] } else { &STRIDES[..1] };
     let mut frames = Vec::new();
@@ -52,7 +54,8 @@ pub(super) fn decode(frame: v1::RelayFrame) -> Option<Bytes> {
     }
 }
 
-/// The stride with which a sample of the data becomes smallest; `None` if it does not shrink.
+/// Returns the stride (the size of number by which bytes are grouped) at which a sample of the data compresses best, or
+/// `None` if it does not shrink. Data that is too short to sample gets stride 1.
 fn best_stride(data: &[u8], strides: &[usize]) -> Option<usize> {
     if data.len() <= SLICES * SLICE {
         return Some(1);
@@ -65,7 +68,8 @@ fn best_stride(data: &[u8], strides: &[usize]) -> Option<usize> {
     sizes.min().map(|(_, stride)| stride)
 }
 
-/// Compresses each group of bytes by itself. `None` unless that saves at least a tenth of the size.
+/// Splits the data into `stride` groups of every `stride`-th byte, and compresses each group separately. Returns `None`
+/// if compression fails or saves less than a tenth of the size.
 fn compress(data: &[u8], stride: usize) -> Option<Bytes> {
     let mut compressor = Compressor::new(LEVEL).ok()?;
     let smaller = if stride == 1 {
@@ -83,7 +87,7 @@ fn group(data: &[u8], first: usize, stride: usize) -> Vec<u8> {
     data.iter().skip(first).step_by(stride).copied().collect()
 }
 
-/// Puts the bytes of consecutive groups back into their order.
+/// Restores the original order of bytes that were split into `stride` groups of every `stride`-th byte.
 fn interleave(groups: &[u8], stride: usize) -> Vec<u8> {
     let mut data = vec![0; groups.len()];
     let mut bytes = groups.iter();

@@ -29,7 +29,7 @@ struct State {
     last_heard: Instant,
     /// How often the line was cut. A connection from before the last cut is dead.
     cuts: u64,
-    /// No connection was made since the last cut.
+    /// Whether the line was cut because of silence, and no connection has been made since.
     is_cut: bool,
 }
 
@@ -46,7 +46,7 @@ impl Line {
         self.state().is_cut
     }
 
-    /// Watches a connection that was just made on this line.
+    /// Wraps a new connection so that its reads fail after a long silence, and marks this route as working again.
     pub(super) fn watch<T>(&self, inner: T) -> Watched<T> {
         let now = Instant::now();
         let mut state = self.state();
@@ -67,7 +67,10 @@ pub(super) struct Watched<T> {
 }
 
 impl<T> Watched<T> {
-    /// Returns when to check for silence again, or an error if the connection or its line has been silent for too long.
+    /// Returns when to check for silence again, or an error if the connection or its line (the route to the other
+    /// agent) has been silent for too long.
+    ///
+    /// A silent line is marked as cut, which fails all its connections.
     fn deadline(&self) -> io::Result<Instant> {
         let silent = |time| io::Error::new(io::ErrorKind::TimedOut, format!("the other agent was silent for {time:?}"));
         let now = Instant::now();
@@ -97,6 +100,7 @@ impl<T: AsyncRead + Unpin> AsyncRead for Watched<T> {
             self.line.state().last_heard = self.last_heard;
             return Poll::Ready(read);
         }
+        // No data is ready. Whenever the timer fires, fail if the silence is too long, or else set the timer again.
         loop {
             ready!(self.timer.as_mut().poll(context));
             let deadline = self.deadline()?;

@@ -45,7 +45,8 @@ pub struct ReverseConnections {
     /// Whether this agent has a port at which it can be dialled.
     pub(crate) port: bool,
     direct_failures: watch::Sender<BTreeMap<String, String>>,
-    /// The direct line to each cluster. All work shares it, so that a copy which starts again knows that it was cut.
+    /// The state of the direct route to each cluster. All work shares it, so that a restarted copy knows that the route
+    /// has gone silent.
     direct_lines: Arc<Mutex<HashMap<String, Line>>>,
 }
 
@@ -60,7 +61,7 @@ struct WaiterGuard<'a>(&'a ReverseConnections);
 
 impl Drop for WaiterGuard<'_> {
     fn drop(&mut self) {
-        self.0.all().retain(|_, senders| {
+        self.0.waiters().retain(|_, senders| {
             senders.retain(|(_, sender)| !sender.is_closed());
             !senders.is_empty()
         });
@@ -68,12 +69,13 @@ impl Drop for WaiterGuard<'_> {
 }
 
 impl ReverseConnections {
-    /// Creates an empty registry. Without a port, waiting fails immediately.
+    /// Creates an empty registry. `port` says whether this agent can be dialled; if not, every wait for a connection
+    /// fails immediately.
     pub fn new(port: bool) -> Self {
         Self { waiting: Arc::default(), port, direct_failures: watch::Sender::default(), direct_lines: Arc::default() }
     }
 
-    fn all(&self) -> MutexGuard<'_, Waiters> {
+    fn waiters(&self) -> MutexGuard<'_, Waiters> {
         self.waiting.locked()
     }
 
@@ -84,7 +86,7 @@ impl ReverseConnections {
         }
         let _remove_waiter = WaiterGuard(self);
         let (sender, receiver) = oneshot::channel();
-        self.all().entry((cluster.to_owned(), operation.to_owned())).or_default().push((rank, sender));
+        self.waiters().entry((cluster.to_owned(), operation.to_owned())).or_default().push((rank, sender));
         let dialled = tokio::time::timeout(DIAL_TIMEOUT, receiver).await;
         let message = || io::Error::other(format!("the agent of {cluster} did not dial within {DIAL_TIMEOUT:?}"));
         dialled.ok().and_then(Result::ok).ok_or_else(message)
@@ -95,7 +97,7 @@ impl ReverseConnections {
     pub(crate) fn take(&self, cluster: &str, operation: &str) -> Option<DuplexStream> {
         // Even a connection that nobody waits for shows that the cluster reaches this agent.
         self.set_direct_failure(cluster, None);
-        let mut all = self.all();
+        let mut all = self.waiters();
         let waiters = all.get_mut(&(cluster.to_owned(), operation.to_owned()))?;
         waiters.sort_by_key(|(rank, _)| *rank);
         let (_, sender) = waiters.pop()?;
@@ -108,6 +110,7 @@ impl ReverseConnections {
         self.direct_failures.subscribe()
     }
 
+    /// Returns the shared state that detects silence on the direct route to `cluster`, creating it on first use.
     pub(super) fn direct_line(&self, cluster: &str) -> Line {
         let mut lines = self.direct_lines.locked();
         lines.entry(cluster.to_owned()).or_insert_with(Line::new).clone()
@@ -117,8 +120,8 @@ impl ReverseConnections {
         self.direct_failures.borrow().get(cluster).cloned()
     }
 
-    /// Records how the last direct connection with a cluster ended. Of several errors in a row the first is kept, since
-    /// each change is a write at the hub.
+    /// Records the error of the last direct connection with a cluster, or clears it if `failure` is `None`. Of several
+    /// errors in a row the first is kept, since each change is a write at the hub.
     pub(super) fn set_direct_failure(&self, cluster: &str, failure: Option<String>) {
         self.direct_failures.send_if_modified(|failures| match failure {
             Some(_) if failures.contains_key(cluster) => false,
@@ -155,9 +158,9 @@ mod tests {
         assert!(late.to_string().contains("the agent of a did not dial"), "{late}");
         assert!(awaited.take("a", "op").is_none(), "a cancelled waiter takes no connection");
         let _ = awaited.next("a", "op", Rank::First).await;
-        assert!(awaited.all().is_empty(), "a cancelled waiter leaves no entry");
+        assert!(awaited.waiters().is_empty(), "a cancelled waiter leaves no entry");
         let dropped = tokio::time::timeout(Duration::from_secs(1), awaited.next("a", "op", Rank::First)).await;
-        assert!(dropped.is_err() && awaited.all().is_empty(), "nor does a dropped waiter");
+        assert!(dropped.is_err() && awaited.waiters().is_empty(), "nor does a dropped waiter");
     }
 
     #[tokio::test(start_paused = true)]

@@ -49,19 +49,19 @@ struct Serving {
 pub struct Claims {
     /// The directory under which each PVC is mounted by name.
     pub folder: PathBuf,
-    /// `CLAIM` or `CLAIM/DIR`.
+    /// The exported directories, each written as `CLAIM` or `CLAIM/DIR`, where `CLAIM` is the name of a PVC.
     pub given: BTreeSet<String>,
     /// Whether the pod receives a sync. It then has one directory, which its cluster's agent may write.
     pub is_writable: bool,
 }
 
 impl Claims {
-    /// Where the claim of `CLAIM/DIR` is mounted.
+    /// Returns the mount point of the PVC that an export of the form `CLAIM/DIR` names.
     fn mount_point(&self, export: &str) -> PathBuf {
         self.folder.join(export.split('/').next().unwrap_or_default())
     }
 
-    /// The directory `CLAIM/DIR`, if it is exported.
+    /// Returns the local path of the export `CLAIM/DIR`. Refuses an export that is not listed or leads outside its PVC.
     fn directory(&self, export: &str) -> Result<PathBuf, Status> {
         if !self.given.contains(export) {
             return Err(Status::permission_denied(format!("this pod does not give access to {export}")));
@@ -74,7 +74,8 @@ impl Claims {
     }
 }
 
-/// Directories exported without an assignment to any authorized caller. Requests put the path in the operation field.
+/// The directories that any authorized caller may read, even without an assignment. A request names the directory in
+/// its `operation` field.
 #[derive(Debug, Clone, Default)]
 pub enum StaticExports {
     #[default]
@@ -114,8 +115,8 @@ pub struct Relays {
     receiving: Arc<Receiving>,
     serving: Arc<Mutex<HashMap<String, Arc<Serving>>>>,
     buffers: Buffers,
-    /// The buffers for what is passed on to nodes. They are separate, since two agents that read from each other would
-    /// otherwise wait for each other's buffers.
+    /// The buffers for data that this agent forwards from another cluster to its own nodes. With a single pool, two
+    /// agents that read from each other would wait for each other's buffers.
     forwarding: Buffers,
 }
 
@@ -135,7 +136,7 @@ pub struct Served {
 impl Drop for Served {
     fn drop(&mut self) {
         self.serving.over.cancel();
-        let mut all = self.relays.all();
+        let mut all = self.relays.operations();
         if all.get(&self.operation).is_some_and(|known| Arc::ptr_eq(known, &self.serving)) {
             all.remove(&self.operation);
         }
@@ -154,7 +155,7 @@ impl Relays {
         }
     }
 
-    fn all(&self) -> MutexGuard<'_, HashMap<String, Arc<Serving>>> {
+    fn operations(&self) -> MutexGuard<'_, HashMap<String, Arc<Serving>>> {
         self.serving.locked()
     }
 
@@ -177,21 +178,22 @@ impl Relays {
             over: CancellationToken::new(),
             buffers: buffers.half(),
         });
-        let replaced = self.all().insert(operation.to_owned(), serving.clone());
+        let replaced = self.operations().insert(operation.to_owned(), serving.clone());
         if let Some(replaced) = replaced {
             replaced.over.cancel();
         }
         Served { relays: self.clone(), operation: operation.to_owned(), serving }
     }
 
-    /// The source that a call is about, if the caller may read it.
+    /// Returns the source that a request names, if the caller may read it: a static export, or else the source at index
+    /// `source` of a served operation.
     fn source<T>(&self, request: &Request<T>, operation: &str, source: u32) -> Result<Source, Status> {
         if let Some(backend) = self.given.open(&ExportRequest::decode(operation)?, &self.receiving) {
             return Ok(Source { backend: backend?, over: CancellationToken::new(), buffers: self.buffers.clone() });
         }
         let peer = request.extensions().get::<Peer>().and_then(|peer| peer.verified.as_ref());
         let caller = peer.map(|verified| &verified.identity);
-        let serving = self.all().get(operation).cloned();
+        let serving = self.operations().get(operation).cloned();
         // Unauthorized callers get the same error, so they cannot tell whether the operation exists.
         let not_served = || Status::unavailable(format!("operation {operation} is not served to this caller (yet)"));
         let serving = serving.ok_or_else(not_served)?;
@@ -241,7 +243,8 @@ impl Reading {
         Ok(Some((v1::RelayChunk { data, found, attributes }, self)))
     }
 
-    /// Hashes the next chunk. After the last one, the response has the digest and no state follows.
+    /// Reads and hashes the next chunk. Returns an empty progress message and the state for the next call, or after the
+    /// last chunk the digest and `None`.
     async fn hash_next(
         mut self,
         mut hasher: Box<blake3::Hasher>,
@@ -281,6 +284,7 @@ impl RelayService for Relays {
         let backend = source.backend.clone();
         let listing = AbortOnDropHandle::new(fluvial_runtime::spawn(async move { backend.list(detail, sender).await }));
         let pages = futures::stream::try_unfold(Some((source, receiver, listing)), move |state| async move {
+            // The state is `None` after the last page.
             let Some((source, mut receiver, listing)) = state else { return Ok(None) };
             let mut page = Vec::with_capacity(PAGE);
             let received = source.during(async { Ok(receiver.recv_many(&mut page, PAGE).await) }).await?;
@@ -288,6 +292,7 @@ impl RelayService for Relays {
             if received > 0 {
                 return Ok(Some((pages, Some((source, receiver, listing)))));
             }
+            // The channel is closed, so the listing has ended. Send the last pages, or its error.
             match listing.await {
                 Ok(Ok(())) => Ok(Some((pages, None))),
                 Ok(Err(error)) => Err(status(&error)),
@@ -323,6 +328,7 @@ impl RelayService for Relays {
         let source = self.source(&request, &message.operation, message.source)?;
         let path = path_from_wire(&message.path)?;
         let mut tag = tag_from_wire(&message.tag);
+        // A listed file that fits in one chunk: read its data and metadata together.
         if let Some(tag) = tag.clone()
             && message.listed
             && message.length <= CHUNK
@@ -337,6 +343,7 @@ impl RelayService for Relays {
                 attributes,
             })]))));
         }
+        // Otherwise fetch the metadata first if it is requested, and then stream the range.
         let mut found = None;
         let mut attributes = None;
         if message.stat_first {
@@ -356,6 +363,7 @@ impl RelayService for Relays {
         Ok(Response::new(Box::pin(futures::stream::try_unfold(reading, Reading::next))))
     }
 
+    /// Reads several small ranges of one source, and streams their data as frames.
     async fn read_batch(
         &self,
         request: Request<v1::RelayBatchRequest>,
@@ -384,6 +392,7 @@ impl RelayService for Relays {
         Ok(Response::new(source.cut(chunker.map_err(|error| status(&error))?)))
     }
 
+    /// Returns the owner and metadata of each requested path. Fails if the source records no owners.
     async fn get_owners(&self, request: Request<v1::RelayOwnersRequest>) -> Result<Response<v1::RelayOwners>, Status> {
         let message = request.get_ref();
         let source = self.source(&request, &message.operation, message.source)?;
@@ -393,6 +402,8 @@ impl RelayService for Relays {
         Ok(Response::new(v1::RelayOwners { owners }))
     }
 
+    /// Performs a write call on this pod's PVC. Only the cluster's agent may write, and only to a pod that receives a
+    /// sync.
     async fn write(&self, request: Request<v1::RelayWriteRequest>) -> Result<Response<v1::RelayWritten>, Status> {
         // The listener has checked that the caller belongs to this pod's cluster.
         let peer = request.extensions().get::<Peer>().and_then(|peer| peer.verified.as_ref());

@@ -17,7 +17,8 @@ impl<T> Default for Shared<T> {
 }
 
 impl<T> Shared<T> {
-    /// The value that is in use, or else the one that `create` returns.
+    /// Returns the shared value for `cluster` and `name`. If no relay uses one now, stores and returns the result of
+    /// `create`.
     pub(crate) fn get<E>(
         &self,
         cluster: &str,

@@ -29,7 +29,7 @@ const OBJECTS_AT_ONCE: usize = 16;
 /// Skipped entries per page. Their paths and messages can take several KiB each.
 const SKIPPED_PAGE: usize = 100;
 
-/// Memory for contents, in units of [`CHUNK`]. Clones share it.
+/// A memory budget for file contents, in units of [`CHUNK`]. Clones share the budget.
 #[derive(Clone)]
 pub(super) struct Buffers {
     chunks: usize,
@@ -42,7 +42,8 @@ impl Buffers {
         Self { chunks, limits: vec![Arc::new(Semaphore::new(chunks))] }
     }
 
-    /// A share of half of these buffers, for one operation. A reader on a slow link then leaves room for others.
+    /// Returns a budget for one operation, which may use at most half of these buffers. A reader on a slow link then
+    /// leaves room for others.
     pub(super) fn half(&self) -> Self {
         let mut half = Self::new(self.chunks.div_ceil(2));
         half.limits.extend_from_slice(&self.limits);
@@ -78,7 +79,7 @@ impl Source {
         }
     }
 
-    /// Runs a call that reads at most one chunk, within the limit on concurrent reads.
+    /// Reserves memory for one chunk, and then runs a backend call that reads at most that much.
     pub(super) async fn reading<T>(&self, call: impl Future<Output = Result<T, TransferError>>) -> Result<T, Status> {
         let _memory = self.buffers.reserve(CHUNK).await?;
         self.during(call).await
@@ -106,9 +107,11 @@ impl Source {
                 "a batch has {count} ranges of {bytes} bytes; it may have {BATCH_RANGES} of {CHUNK}"
             )));
         }
+        // Count at least one byte per range, so that a batch of empty files also reserves a buffer.
         let memory = self.buffers.reserve(bytes.max(count as u64)).await?;
         let reads_files = self.backend.source_detail() == Detail::Full && self.backend.as_relay().is_none();
         let at_once = if reads_files { FILES_AT_ONCE } else { OBJECTS_AT_ONCE };
+        // A range that fails gets an error result and no data; the other ranges are still sent.
         let failed =
             |status| (v1::RelayResult { failure: Some(failure_to_wire(&status)), ..Default::default() }, Bytes::new());
         let reads = stream::iter(ranges).map(|range| self.read_range(range)).buffered(at_once);
@@ -118,6 +121,7 @@ impl Source {
         let mut frames = fluvial_runtime::spawn_blocking(move || frames::encode(contents, accepts_stride))
             .await
             .map_err(|_| shutting_down())?;
+        // The first frame carries the results of all ranges.
         frames[0].results = results;
         Ok(Box::pin(stream::iter(frames).map(move |frame| {
             let _held = &memory;
@@ -143,7 +147,7 @@ impl Source {
         if result.length > range.length { Err(changed(&path)) } else { Ok((result, data)) }
     }
 
-    /// Sends a response for each step of the chunker.
+    /// Splits a range of a file into chunks, and streams the lengths and hashes that each step of `chunker` finds.
     pub(super) fn cut(self, chunker: Chunker) -> ResponseStream<v1::RelayCuts> {
         Box::pin(stream::try_unfold((self, chunker), |(source, chunker)| async move {
             let _memory = source.buffers.reserve(STEP).await?;
@@ -153,6 +157,7 @@ impl Source {
     }
 
     /// Builds the pages of a listing: first for the files that were skipped since the last call, then for `found`.
+    /// `with_skipped` says whether the caller understands skipped files.
     pub(super) fn pages(&self, found: Vec<Found>, with_skipped: bool) -> Result<Vec<v1::RelayEntries>, Status> {
         let skipped = self.backend.take_skipped();
         // A caller that cannot receive skipped files would mistake an unreadable directory for an empty one, so fail

@@ -14,10 +14,10 @@ use fluvial_transfer::backend::{Attributes, Found, Tag, advice};
 use serde::{Deserialize, Serialize};
 use tonic::{Code, Status};
 
-/// The most ranges in a batch.
+/// The maximum number of file ranges in one batch request.
 pub(super) const BATCH_RANGES: usize = 64;
 
-/// The size of a message with the overhead of gRPC, HTTP/2 and TLS, rounded up.
+/// Estimates the bytes that a message takes on the network. gRPC, HTTP/2 and TLS add at most about 0.2% and 128 bytes.
 pub(super) const fn with_framing(bytes: u64) -> u64 {
     bytes + bytes / 512 + 128
 }
@@ -49,6 +49,7 @@ pub(super) fn chunks_to_wire(found: &Chunks) -> v1::RelayCuts {
     v1::RelayCuts { lengths, hashes, part_digests }
 }
 
+/// Decodes the chunks of a file. Returns `None` if the digest of a part has the wrong length.
 pub(super) fn chunks_from_wire(cuts: v1::RelayCuts) -> Option<Chunks> {
     let chunks = cuts.lengths.into_iter().zip(cuts.hashes).map(|(length, hash)| Chunk { hash, length }).collect();
     let parts = cuts.part_digests.iter().map(|digest| digest[..].try_into().ok().map(Digest::from_bytes));
@@ -92,11 +93,13 @@ pub(super) fn from_wire(entry: v1::RelayEntry) -> Option<Found> {
     Some(Found { path, entry, tag })
 }
 
+/// Encodes a file's ownership. `None` becomes a message without metadata.
 pub(super) fn owner_to_wire(found: Option<Ownership>) -> v1::RelayOwner {
     let Some(Ownership { uid, gid, mode, mtime_ns, size }) = found else { return v1::RelayOwner::default() };
     v1::RelayOwner { uid, gid, metadata: Some(v1::RelayFile { size, mtime_ns, mode }) }
 }
 
+/// Decodes a file's ownership. A message without metadata becomes `None`.
 pub(super) fn owner_from_wire(sent: v1::RelayOwner) -> Option<Ownership> {
     let v1::RelayFile { size, mtime_ns, mode } = sent.metadata?;
     Some(Ownership { uid: sent.uid, gid: sent.gid, mode, mtime_ns, size })
@@ -209,6 +212,7 @@ pub(super) fn error_of(op: &'static str, backend: String, path: String, status: 
         }
         Ok(SourceError::NoSpace) => TransferError::NoSpace { op, backend, path },
         Ok(SourceError::ReadOnly) => TransferError::ReadOnly { op, backend, path },
+        // The status has no details that this release understands, so its code decides.
         Err(_) => match status.code() {
             Code::NotFound => TransferError::NotFound { op, backend, path },
             Code::Aborted => TransferError::Changed { backend, path },

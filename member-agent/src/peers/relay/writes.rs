@@ -1,4 +1,5 @@
-//! The calls with which a cluster's agent writes to a claim, and how the pod that mounts the claim carries them out.
+//! The calls with which a cluster's agent writes to a PersistentVolumeClaim, and how the pod that mounts the volume
+//! performs them.
 
 use std::path::Path;
 use std::sync::{Arc, Mutex};
@@ -51,7 +52,7 @@ pub(super) enum Call {
     MakeSymlink {
         target: String,
     },
-    /// Each change has a path and a tag.
+    /// Changes the owners of files. Each change has the file's path, its version tag and its new ownership.
     SetOwners {
         changes: Vec<(String, String, Ownership)>,
     },
@@ -82,6 +83,7 @@ impl Receiving {
         Ok(open.insert(location.open_in_place().map_err(|error| status(&error))?).clone())
     }
 
+    /// Decodes a write call and performs it in `folder`. A `Start` call first reopens the backend.
     pub(super) async fn write(
         &self,
         folder: &Path,
@@ -96,7 +98,7 @@ impl Receiving {
     }
 }
 
-/// Performs one write call on the claim's directory, and encodes its result for the cluster's agent.
+/// Performs one write call on the target directory, and encodes its result for the cluster's agent.
 async fn carry_out(
     target: &dyn StorageBackend,
     call: Call,
@@ -105,15 +107,16 @@ async fn carry_out(
     let path = &path_from_wire(&request.path)?;
     let v1::RelayFile { size, mtime_ns, mode } = request.file.unwrap_or_default();
     let file = &File { size, mtime_ns, mode, digest: None };
-    let plain = &Attributes::default();
+    let no_attributes = &Attributes::default();
+    // These encode the three kinds of result: none, a string, and the tag of a written file.
     let nothing = |()| v1::RelayWritten::default();
     let text = |text| v1::RelayWritten { results: vec![text], checked: false };
     let written = |written: Written| v1::RelayWritten { results: vec![written.tag.0], checked: written.checked };
     let result: Result<_, TransferError> = match call {
         Call::Start => target.wait_for_pending_calls().await.map(nothing),
         Call::Probe => target.probe(Access::Write).await.map(nothing),
-        Call::Put => target.put(path, file, plain, request.data).await.map(written),
-        Call::Begin => target.begin(path, file, plain).await.map(text),
+        Call::Put => target.put(path, file, no_attributes, request.data).await.map(written),
+        Call::Begin => target.begin(path, file, no_attributes).await.map(text),
         Call::CanContinue { upload } => {
             target.can_continue(path, &upload).await.map(|can| if can { text(upload) } else { nothing(()) })
         }
@@ -121,7 +124,7 @@ async fn carry_out(
         Call::Complete { upload, receipts } => target.complete(path, &upload, file, &receipts).await.map(written),
         Call::Abort { upload } => target.abort(path, &upload).await.map(nothing),
         Call::Rename { from, tag } => target
-            .rename(&from, &Tag(tag), path, file, plain)
+            .rename(&from, &Tag(tag), path, file, no_attributes)
             .await
             .map(|renamed| renamed.map(written).unwrap_or_default()),
         Call::SetModeAndTime { tag } => target.set_mode_and_time(path, &Tag(tag), file).await.map(|tag| text(tag.0)),

@@ -43,7 +43,8 @@ CREATE TABLE IF NOT EXISTS in_memory.secrets(id TEXT PRIMARY KEY, secrets TEXT N
 /// Keys of the `state` table.
 const EPOCH: &str = "epoch";
 const CURSOR: &str = "cursor";
-/// The cursor up to which the `gated_*` tables are current. An older agent advances only the other cursor.
+/// The key of the cursor up to which the `gated_*` tables (work that needs newer features) are current. An older agent
+/// advances only `CURSOR`.
 const GATED_CURSOR: &str = "gated-cursor";
 const NEWEST_EPOCH: &str = "newest-epoch";
 
@@ -60,6 +61,7 @@ impl From<rusqlite::Error> for Fault {
 }
 
 impl Fault {
+    /// Converts this fault to a ledger error that names the failed operation `op`.
     pub(super) fn during(self, op: &'static str) -> Error {
         match self {
             Self::Database(source) => Error::Database { op, source },
@@ -70,16 +72,16 @@ impl Fault {
 
 /// Bit-casts the wire's u64 to SQLite's i64, so that every value round-trips. Generations and revisions stay far below
 /// the sign bit.
-fn stored(number: u64) -> i64 {
+fn to_sql(number: u64) -> i64 {
     number.cast_signed()
 }
 
-/// The inverse of [`stored`].
-fn read(number: i64) -> u64 {
+/// Bit-casts a number from SQLite's i64 back to the u64 that was stored.
+fn from_sql(number: i64) -> u64 {
     number.cast_unsigned()
 }
 
-/// Opens the file, and reads what it holds.
+/// Opens or creates the ledger's database, and loads its assignments, reports and position into memory.
 pub(super) fn open(file: &Path, storage: &SecretStorage) -> Result<(CheckedDatabase, LedgerState), Fault> {
     let mut connection = CheckedDatabase::open_or_reset(file, Durability::Full, "the hub sends all work again")?;
     connection.pragma_update(None, "secure_delete", "ON")?;
@@ -90,18 +92,19 @@ pub(super) fn open(file: &Path, storage: &SecretStorage) -> Result<(CheckedDatab
     connection.execute_batch(IN_MEMORY_SCHEMA)?;
     drop_unusable(&connection)?;
     let mut held = LedgerState::default();
-    let exposed = assignments(&connection, &mut held, storage)?;
+    // Rewrite the assignments whose secrets are on disk although they belong in memory.
+    let exposed = load_assignments(&connection, &mut held, storage)?;
     write(&mut connection, &exposed, storage)?;
-    reports(&connection, &mut held)?;
+    load_reports(&connection, &mut held)?;
     let mut statement = connection.prepare("SELECT name, value FROM state")?;
     let mut rows = statement.query([])?;
     while let Some(row) = rows.next()? {
         let name: String = row.get(0)?;
         let value: i64 = row.get(1)?;
         match name.as_str() {
-            EPOCH => held.position.epoch = read(value),
-            CURSOR => held.position.cursor = read(value),
-            NEWEST_EPOCH => held.newest_epoch = read(value),
+            EPOCH => held.position.epoch = from_sql(value),
+            CURSOR => held.position.cursor = from_sql(value),
+            NEWEST_EPOCH => held.newest_epoch = from_sql(value),
             _ => {}
         }
     }
@@ -131,9 +134,10 @@ pub(super) fn erase_deleted(connection: &Connection, max_pages: i64) {
     }
 }
 
-/// Deletes the assignments in the `gated_*` tables that need a feature which this build lacks. It also deletes them if
-/// an older agent has used the ledger since, because that agent may have learned that they ended. The hub sends all
-/// such assignments again in each session.
+/// Deletes the assignments that need a feature which this build lacks. Such work is stored in the `gated_*` tables.
+///
+/// Those tables are emptied entirely if an older agent has used the ledger since, because that agent may have learned
+/// that their work ended. The hub sends all such assignments again in each session.
 fn drop_unusable(connection: &Connection) -> Result<(), Fault> {
     connection.execute(
         "DELETE FROM gated_assignments WHERE id IN (SELECT id FROM assignments)
@@ -148,7 +152,11 @@ fn drop_unusable(connection: &Connection) -> Result<(), Fault> {
 
 /// Reads the assignments into `held`. Returns changes that rewrite the assignments whose secret values an earlier
 /// release wrote to disk, but which now belong in memory.
-fn assignments(connection: &Connection, held: &mut LedgerState, storage: &SecretStorage) -> Result<Vec<Change>, Fault> {
+fn load_assignments(
+    connection: &Connection,
+    held: &mut LedgerState,
+    storage: &SecretStorage,
+) -> Result<Vec<Change>, Fault> {
     let mut statement = connection.prepare(
         "SELECT id, generation, work, on_disk.secrets, withdrawn, kept.secrets FROM (
            SELECT id, generation, work, secrets, withdrawn FROM assignments
@@ -170,7 +178,7 @@ fn assignments(connection: &Connection, held: &mut LedgerState, storage: &Secret
         };
         let work = Work::from_json(work.as_bytes()).map_err(content)?;
         let assignment =
-            Arc::new(Assignment { generation: read(row.get(1)?), work, secrets, unassigned: row.get(4)?, id });
+            Arc::new(Assignment { generation: from_sql(row.get(1)?), work, secrets, unassigned: row.get(4)?, id });
         if was_on_disk && storage.keeps_in_memory(&assignment) {
             exposed.push(Change::Assign(assignment.clone()));
         }
@@ -181,7 +189,7 @@ fn assignments(connection: &Connection, held: &mut LedgerState, storage: &Secret
 
 /// Reads the stored reports into `held`, with whether the hub has confirmed each. Call it after the assignments are
 /// read.
-fn reports(connection: &Connection, held: &mut LedgerState) -> Result<(), Fault> {
+fn load_reports(connection: &Connection, held: &mut LedgerState) -> Result<(), Fault> {
     let mut statement = connection.prepare(
         "SELECT id, generation, sequence, report, stored FROM reports
          UNION ALL SELECT id, generation, sequence, report, stored FROM gated_reports",
@@ -191,8 +199,8 @@ fn reports(connection: &Connection, held: &mut LedgerState) -> Result<(), Fault>
         let id: String = row.get(0)?;
         let report: String = row.get(3)?;
         let reported = StoredReport {
-            generation: read(row.get(1)?),
-            sequence: read(row.get(2)?),
+            generation: from_sql(row.get(1)?),
+            sequence: from_sql(row.get(2)?),
             report: Report::from_json(report.as_bytes()).map_err(|source| Fault::Content(id.clone(), source))?,
         };
         held.apply(Change::StoreReport(id.clone(), Arc::new(reported)));
@@ -217,7 +225,7 @@ fn put(connection: &Connection, change: &Change, storage: &SecretStorage) -> Res
         connection.prepare_cached(statement)?.execute(values).map(drop)
     };
     let number = |name: &str, value: u64| {
-        execute("INSERT OR REPLACE INTO state(name, value) VALUES(?1, ?2)", params![name, stored(value)])
+        execute("INSERT OR REPLACE INTO state(name, value) VALUES(?1, ?2)", params![name, to_sql(value)])
     };
     let forget = |prefix: &str, id: &str| {
         execute(&format!("DELETE FROM {prefix}assignments WHERE id = ?1"), params![id])?;
@@ -227,14 +235,14 @@ fn put(connection: &Connection, change: &Change, storage: &SecretStorage) -> Res
         Change::Assign(assignment) => {
             let Assignment { id, generation, work, secrets, unassigned } = &**assignment;
             let needed = features::needed(work);
-            let generation = stored(*generation);
-            let work = json(id, work.to_json())?;
-            let mut secrets = json(id, serde_json::to_string(secrets))?;
+            let generation = to_sql(*generation);
+            let work = encoded(id, work.to_json())?;
+            let mut secrets = encoded(id, serde_json::to_string(secrets))?;
             // If the secret values must stay off the disk, the row there only marks them as lost. An agent that no
             // longer has them then waits until the hub sends them again.
             if storage.keeps_in_memory(assignment) {
                 execute("REPLACE INTO in_memory.secrets VALUES(?1, ?2)", params![id, secrets])?;
-                secrets = json(id, serde_json::to_string(&Secrets::lost()))?;
+                secrets = encoded(id, serde_json::to_string(&Secrets::lost()))?;
             } else {
                 execute("DELETE FROM in_memory.secrets WHERE id = ?1", params![id])?;
             }
@@ -248,7 +256,7 @@ fn put(connection: &Connection, change: &Change, storage: &SecretStorage) -> Res
             } else {
                 execute(
                     "REPLACE INTO gated_assignments VALUES(?1, ?2, ?3, ?4, ?5, ?6)",
-                    params![id, generation, work, secrets, unassigned, json(id, serde_json::to_string(&needed))?],
+                    params![id, generation, work, secrets, unassigned, encoded(id, serde_json::to_string(&needed))?],
                 )?;
                 ("gated_", "")
             };
@@ -263,7 +271,7 @@ fn put(connection: &Connection, change: &Change, storage: &SecretStorage) -> Res
             let table = if is_gated { "gated_reports" } else { "reports" };
             execute(
                 &format!("REPLACE INTO {table} VALUES(?1, ?2, ?3, ?4, 0)"),
-                params![id, stored(*generation), stored(*sequence), json(id, report.to_json())?],
+                params![id, to_sql(*generation), to_sql(*sequence), encoded(id, report.to_json())?],
             )?;
         }
         Change::Stored(id) => {
@@ -289,6 +297,7 @@ fn put(connection: &Connection, change: &Change, storage: &SecretStorage) -> Res
     Ok(())
 }
 
-fn json(id: &str, written: serde_json::Result<String>) -> Result<String, Fault> {
+/// Returns the result of a JSON serialization, with the id of the assignment added to an error.
+fn encoded(id: &str, written: serde_json::Result<String>) -> Result<String, Fault> {
     written.map_err(|source| Fault::Content(id.to_owned(), source))
 }

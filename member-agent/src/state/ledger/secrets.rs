@@ -30,7 +30,8 @@ impl SecretStorage {
         Self::Memory(is_memory.then(|| Path::new(POD_MEMORY).join("secrets.db")))
     }
 
-    /// Whether an assignment has values that must not reach the disk.
+    /// Whether an assignment has secret values that must not reach the disk. With `Memory` storage that is true of any
+    /// value, and with `Disk` storage only of the Secrets of a Kubernetes cluster.
     pub(super) fn keeps_in_memory(&self, Assignment { work, secrets, .. }: &Assignment) -> bool {
         if secrets.are_lost() {
             return false;

@@ -122,8 +122,10 @@ impl LedgerState {
         self.unsent.iter().filter_map(|id| self.entries.get(id))
     }
 
-    /// The next entries to report, apart from those in `busy`. The ids that begin with the same kind of work and
-    /// namespace form a queue, and the queues take turns.
+    /// Returns entries with unsent reports in a fair order, skipping the ids in `busy`, whose reports are in flight.
+    ///
+    /// Ids with the same first two segments (kind of work and namespace) form a queue. The queues take turns, and those
+    /// with fewer reports in flight go first. The result may have more than `limit` entries.
     pub(super) fn unsent_in_turns(&self, limit: usize, busy: &HashSet<String>) -> impl Iterator<Item = &Entry> {
         let mut ranked = Vec::new();
         let mut next = self.unsent.first();
@@ -131,9 +133,11 @@ impl LedgerState {
         for _ in 0..limit.saturating_add(busy.len()) {
             let Some(first) = next else { break };
             let prefix: String = first.split_inclusive('/').take(2).collect();
+            // `end` sorts after every id with this prefix.
             let end = format!("{prefix}{}", char::MAX);
             let in_flight = busy.iter().filter(|id| id.starts_with(&prefix)).count();
             let queue = self.unsent.range::<String, _>(first..&end).filter(|id| !busy.contains(*id));
+            // An id's rank is its position in its queue, counting the queue's reports in flight as ahead of it.
             ranked.extend((in_flight..).zip(queue).take(limit));
             next = self.unsent.range(end..).next();
         }

@@ -44,7 +44,7 @@ impl Secrets {
     /// The id that marks lost values. It cannot collide with a real id, because those contain slashes.
     const LOST: &str = "in memory";
 
-    /// The marker that the ledger's file has instead of values that are kept in memory.
+    /// Returns the placeholder that is written to disk in place of secret values that are kept only in memory.
     pub(super) fn lost() -> Self {
         Self([(Self::LOST.to_owned(), String::new())].into())
     }

@@ -46,7 +46,8 @@ impl Outbox {
         Ok(Self(database))
     }
 
-    /// Adds entries. If `id` has been seen before, they are a repetition and are ignored.
+    /// Adds entries to the pending sums, or fails if too many sums are pending. `id` names the batch or file that they
+    /// come from; if it has been seen before, they are ignored as a repetition.
     pub(super) fn add(&mut self, id: Option<&str>, entries: &[Entry]) -> Result<(), Error> {
         let txn = self.0.transaction()?;
         if let Some(id) = id {
@@ -60,6 +61,7 @@ impl Outbox {
             return Err(Error::Full);
         }
         for entry in entries {
+            // Sum reads per hour, or under hour 0 once many sums are pending. An entry without counts has no hour.
             let hour = entry.counts.map(|_| if pending < MAX_HOURLY { entry.at.as_second() / 3600 } else { 0 });
             let key = json!([entry.consumer, hour]).to_string();
             let mut sum = entry.clone();

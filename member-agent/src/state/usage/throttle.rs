@@ -39,12 +39,15 @@ impl Throttle {
         Self { max_pause, busy: HashMap::new() }
     }
 
+    /// Whether the pause after the last report on this entry's dataset has passed.
     pub(super) fn is_due(&self, entry: &Entry, now: Instant) -> bool {
         self.busy.get(&subject(entry)).is_none_or(|pace| pace.due <= now)
     }
 
-    /// Records that these entries were reported. The pause before a subject's next report is a quarter of the time for
-    /// which it has been busy, up to the maximum.
+    /// Records that these entries were reported.
+    ///
+    /// A dataset's next report waits for a quarter of the time since its current series of reports began, but at most
+    /// `max_pause`. A long silence ends the series.
     pub(super) fn sent(&mut self, entries: &[Entry], now: Instant) {
         self.busy.retain(|_, pace| now < pace.due + self.max_pause);
         for entry in entries {
