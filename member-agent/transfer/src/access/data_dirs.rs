@@ -5,14 +5,14 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::sync::LazyLock;
 
-/// What an agent keeps in its data directory.
+/// The names of the files and directories that an agent keeps in its data directory.
 pub static AGENT_ENTRIES: LazyLock<Vec<String>> = LazyLock::new(|| {
     entries(
         "agent.json agent.lock blocks ca.pem cache cache.db cert.pem denied.json engines journal.db key.pem ledger.db \
          processes spool staging usage usage.db volumes.json",
     )
 });
-/// What a hub keeps in its data directory.
+/// The names of the files and directories that a hub keeps in its data directory.
 static HUB_ENTRIES: LazyLock<Vec<String>> = LazyLock::new(|| {
     entries(
         "blocks ca-key.pem ca.pem cert.pem data.key files.db hub.json key.pem keys kubeconfig kubeconfigs replica store \

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use fluvial_base::command_environment::belongs_to_a_cloud;
 
-/// The variables of the process by default, or a given set.
+/// A set of environment variables: those of this process by default, or an explicitly given set.
 #[derive(Clone, Default, PartialEq, Eq, Hash)]
 pub struct Environment {
     given: Option<Arc<BTreeMap<String, String>>>,
@@ -26,12 +26,13 @@ impl Environment {
         self.given.as_deref()
     }
 
+    /// Whether the variables describe the real machine, so that its cloud's metadata service may be contacted.
     pub(crate) fn is_this_machine(&self) -> bool {
         !self.is_artificial
     }
 
-    /// Replaces the variables of all clouds with those of a command. Other variables stay, because credential programs
-    /// need them to find proxies and key rings.
+    /// Returns this environment with its cloud variables replaced by `command`, the variables of a user's command.
+    /// Other variables stay, because credential programs need them to find proxies and key rings.
     pub(crate) fn for_command(&self, command: BTreeMap<String, String>) -> Self {
         let mut variables = self.given().cloned().unwrap_or_else(|| {
             let all = std::env::vars_os();

@@ -45,7 +45,8 @@ pub struct Selection {
     /// Whether the location is one of its dataset's copies in a Storage. The copy's manifest then determines the files
     /// and modes, so inherited ACLs and other people's special files are ignored.
     pub is_home: bool,
-    /// Whether links that are absolute or leave the tree are listed even with `skip_unsupported`, and by older agents.
+    /// Whether to list symbolic links that are absolute or lead out of the tree, even with the option
+    /// `skip_unsupported`. Older agents also need this flag to list them.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub keeps_links: bool,
     /// Whether listings of a folder report the hard links, ACLs and extended attributes that a copy loses.
@@ -64,7 +65,7 @@ pub struct Selection {
     /// Whether the copy that keeps `version` is known to have damaged files.
     #[serde(skip)]
     pub is_damaged: bool,
-    /// Whether entries that may not be read are failures even with the option `skip_unsupported`.
+    /// Whether an unreadable entry is a failure even with the option `skip_unsupported`.
     #[serde(skip)]
     pub needs_readable: bool,
 }
@@ -85,14 +86,14 @@ impl fmt::Debug for Location {
 pub enum Access {
     /// Listing and reading.
     Read,
-    /// Also writing and deleting.
+    /// Writing and deleting, in addition to listing and reading.
     Write,
 }
 
 /// A location that appears at a path of the dataset.
 #[derive(Debug, Clone)]
 pub struct SourceMount {
-    /// Where its tree appears; [`RelativePath::root`] for the dataset itself.
+    /// The path in the dataset at which the location's files appear; [`RelativePath::root`] for the top level.
     pub path: RelativePath,
     /// The location that has the files.
     pub location: Location,
@@ -107,26 +108,27 @@ impl Location {
     /// The URI without credentials, query and fragment, which people put secrets into.
     pub fn redacted(&self) -> String {
         // A `://` inside the query or the fragment does not end a scheme.
-        let scheme_end = self.uri.find("://").filter(|at| !self.uri[..*at].contains(['?', '#']));
-        let start = scheme_end.map_or(0, |at| at + "://".len());
+        let scheme_end = self.uri.find("://").filter(|index| !self.uri[..*index].contains(['?', '#']));
+        let start = scheme_end.map_or(0, |index| index + "://".len());
         let query = backends::query_start(backends::of_uri(&self.uri), &self.uri[start..]);
-        let end = query.map_or(self.uri.len(), |at| start + at);
+        let end = query.map_or(self.uri.len(), |offset| start + offset);
         let bare = &self.uri[..end];
         let Some((scheme, rest)) = bare.split_once("://") else { return bare.to_owned() };
-        let authority = rest.find('/').unwrap_or(rest.len());
+        let authority_end = rest.find('/').unwrap_or(rest.len());
         // For some schemes, the text before an `@` is a name that belongs to the address, and not a credential.
         let is_name =
             |at: &usize| backends::find(scheme).is_some_and(|backend| backend.is_name_before_at(&rest[..*at]));
-        match rest[..authority].rfind('@').filter(|at| !is_name(at)) {
+        match rest[..authority_end].rfind('@').filter(|at| !is_name(at)) {
             Some(at) => format!("{scheme}://{}", &rest[at + 1..]),
             None => bare.to_owned(),
         }
     }
 
-    /// The place that the location's URI and options name, without resolving links or host names.
+    /// Returns the server and path that the location's URI and options name, without resolving links or host names.
     pub(crate) fn place(&self) -> Option<Place> {
         let mut options = self.options.clone();
         options.extend(self.option("endpoint").map(|endpoint| ("endpoint".to_owned(), endpoint.to_owned())));
+        // The endpoint was copied above even if it is secret. The values of other secret options stay hidden.
         let has_hidden_server = |key: &str| key != "endpoint" && self.secrets.contains_key(key);
         Place::new(&self.uri, &place::server(&self.uri, &options, has_hidden_server))
     }
@@ -142,14 +144,16 @@ impl Location {
         secret.or_else(|| self.options.get(key).map(String::as_str))
     }
 
-    /// The name under which a source that is a single file shows that file, if it is not the file's own.
+    /// For a source that is a single file: returns the name that an option gives the file in listings, or `None` if the
+    /// file keeps its own name.
     pub(crate) fn file_name(&self) -> Result<Option<RelativePath>, TransferError> {
         let Some(name) = self.option(backends::FILE_NAME_OPTION) else { return Ok(None) };
         let invalid = |error| self.bad(format!("the option `{}` must be a name: {error}", backends::FILE_NAME_OPTION));
         RelativePath::root().join(name).map(Some).map_err(invalid)
     }
 
-    /// The environment of the command that named this location, if the location has one.
+    /// Returns the environment of the user's command that registered this location, if its variables were saved. Fails
+    /// if the saved variables do not match their digest.
     pub(crate) fn command_environment(&self) -> Result<Option<Environment>, TransferError> {
         const CHANGED: &str =
             "the variables in its Secret are not those of the command that registered it; run that command again";
@@ -189,6 +193,7 @@ impl Location {
         self.options.keys().chain(self.secrets.keys()).map(String::as_str)
     }
 
+    /// Builds the error that says why this location is invalid. Its URI is redacted.
     pub(crate) fn bad(&self, why: impl Into<String>) -> TransferError {
         TransferError::BadLocation { uri: self.redacted(), why: why.into() }
     }
@@ -200,7 +205,8 @@ impl Location {
             .ok_or_else(|| self.bad("it has no scheme; write `file:///dir` or `s3://bucket/prefix`"))
     }
 
-    /// The directory of a `file` URI. It is taken as written: no percent-decoding, so that every name can be given.
+    /// Returns the directory of a `file` URI, given `rest`, the text after `://`. The text is not percent-decoded, so
+    /// that every file name can be written.
     pub(crate) fn directory(&self, rest: &str) -> Result<PathBuf, TransferError> {
         if !rest.starts_with('/') {
             return Err(self.bad("a file location needs an absolute path, as in `file:///dir`"));

@@ -84,6 +84,8 @@ pub(crate) mod stand_in {
         static IS_RUNNING: Cell<bool> = const { Cell::new(false) };
     }
 
+    /// Whether a stand-in is running on this thread and `address` is a loopback address, which then counts as a
+    /// service.
     pub(super) fn has_address(address: IpAddr) -> bool {
         IS_RUNNING.get() && address.is_loopback()
     }

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 /// A line of the mount table.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MountLine {
-    /// Number of the device.
+    /// The device number, as `major:minor`.
     pub device: String,
     /// The directory of the file system that is mounted; `/` unless it is a bind mount.
     pub root: String,
@@ -14,7 +14,7 @@ pub struct MountLine {
     pub directory: PathBuf,
     /// Type of the file system.
     pub fs_type: String,
-    /// The mount source.
+    /// What is mounted, such as a device or a network share.
     pub source: String,
 }
 

@@ -29,20 +29,22 @@ struct Registry {
     own: BTreeSet<PathBuf>,
     /// The paths given to [`close`], which only administrators may use.
     closed: BTreeSet<PathBuf>,
-    /// The directories given to [`keep_open`].
+    /// The directories given to [`keep_open`], which users may name even inside a data directory.
     kept_open: BTreeSet<PathBuf>,
 }
 
+/// Locks the process-wide registry of protected paths. Paths are only ever added to it.
+///
 /// The registry is a static on purpose, and not part of a `TransferContext`. Under `fluvial up`, several agents and
 /// hubs run in one process, and each agent must refuse the keys and data of all of them. A location that was created
-/// without its agent's context must refuse them too. Paths are only ever added.
+/// without its agent's context must refuse them too.
 fn registry() -> MutexGuard<'static, Registry> {
     static REGISTRY: Mutex<Registry> =
         Mutex::new(Registry { own: BTreeSet::new(), closed: BTreeSet::new(), kept_open: BTreeSet::new() });
     REGISTRY.locked()
 }
 
-/// The files in a home directory that hold the account's keys, or that make the account run programs.
+/// The paths in the agent's home directory that only administrators may use, because they hold keys or start programs.
 const CLOSED_IN_HOME: &str = ".bash_aliases .bash_history .bash_login .bash_logout .bash_profile .bashrc .bashrc.d \
     .cache/huggingface/stored_tokens .cache/huggingface/token .config/autostart .config/environment.d .config/fish \
     .config/fluvial .config/gh .config/git .config/rclone .config/systemd .cshrc .docker .git-credentials .gitconfig .gnupg \
@@ -81,7 +83,7 @@ pub(crate) fn add_identity(environment: &Environment) {
     credentials::files::all(environment, home.as_deref()).iter().for_each(|path| add(path));
 }
 
-/// Closes a file or directory to users from now on.
+/// Reserves a file or directory for administrators from now on, so that other users may not name it.
 pub fn close(path: &Path) {
     let spellings = spellings(&std::path::absolute(path).unwrap_or_else(|_| path.to_owned()));
     registry().closed.extend(spellings);
@@ -117,8 +119,8 @@ pub fn check(access: &FolderAccess, path: &Path) -> Result<(), &'static str> {
     check_resolved(access, &real, &real)
 }
 
-/// Like [`check`], for a path whose links are resolved. Only `innermost` and its parents are examined for being data
-/// directories.
+/// Like [`check`], for the path `real`, whose links are resolved. The search for an enclosing data directory of a hub
+/// or an agent starts at `innermost`, and goes upwards.
 pub fn check_resolved(access: &FolderAccess, real: &Path, innermost: &Path) -> Result<(), &'static str> {
     if real.components().any(|part| part == Component::ParentDir) {
         return Err("it has `..` after a directory that does not exist");
@@ -147,6 +149,7 @@ impl FromIterator<PathBuf> for Protected {
     fn from_iter<I: IntoIterator<Item = PathBuf>>(paths: I) -> Self {
         let mut sorted = Vec::from_iter(paths);
         sorted.sort();
+        // Drop each path that is below another one, which already covers it.
         sorted.dedup_by(|path, above| path.starts_with(above));
         Self { paths: sorted.into(), state_base: None }
     }
@@ -161,7 +164,8 @@ impl Protected {
         identity.iter().flat_map(|path| spellings(path)).chain(own).chain([PROC.into()]).collect()
     }
 
-    /// The paths that are closed to users, as absolute paths.
+    /// Returns the absolute paths that only administrators may use: the registered ones, sensitive files in the home
+    /// directory, and the state of hubs and agents.
     pub fn closed() -> Self {
         let mut paths = registry().closed.clone();
         if let Some(home) = std::env::home_dir().filter(|home| home.is_absolute()) {
@@ -178,13 +182,14 @@ impl Protected {
         Self::from_iter([Self::all().paths(), Self::closed().paths()].concat()).with_state(Some(Path::new("/")))
     }
 
-    /// If `base` is given, the set also protects the directories that [`data_dirs`] recognizes. Relative paths are
-    /// resolved from `base`.
+    /// Returns a set that also protects the state of hubs and agents, which [`data_dirs`] recognizes. Relative paths
+    /// are resolved from `base`. `None` turns this protection off.
     #[must_use]
     pub fn with_state(self, base: Option<&Path>) -> Self {
         Self { state_base: base.map(Arc::from), ..self }
     }
 
+    /// Whether this set protects the state of hubs and agents, and `path` is part of such state.
     fn is_state(&self, path: &Path) -> bool {
         self.state_base.as_ref().is_some_and(|base| data_dirs::is_state(&base.join(path)))
     }
@@ -198,7 +203,7 @@ impl Protected {
         inside.with_state(self.state_base.is_some().then_some(real.as_path()))
     }
 
-    /// The paths, of which none is below another.
+    /// Returns the protected paths. None of them is below another.
     pub fn paths(&self) -> &[PathBuf] {
         &self.paths
     }

@@ -42,7 +42,7 @@ pub struct Message {
     receipt: String,
 }
 
-/// One queue.
+/// A client for one Amazon SQS queue.
 pub struct Queue {
     url: Url,
     /// The location that names the queue, for messages. The queue's own URL may be a secret.
@@ -61,7 +61,7 @@ fn region_of(url: &Url) -> Option<&str> {
 }
 
 impl Queue {
-    /// Whether a message that is not deleted holds up the later ones of its group.
+    /// Whether this is a FIFO queue, in which an undeleted message blocks the later messages of its group.
     pub fn is_fifo(&self) -> bool {
         self.url.path().ends_with(".fifo")
     }
@@ -92,7 +92,7 @@ impl Queue {
         self.url == other.url && self.signer.same_identity(&other.signer)
     }
 
-    /// Up to ten messages. It waits up to `wait_seconds` for the first.
+    /// Receives up to ten messages, waiting up to `wait_seconds` for the first.
     pub async fn receive(&self, wait_seconds: u64) -> Result<Vec<Message>, QueueError> {
         let request = json!({
             "MaxNumberOfMessages": 10,
@@ -126,6 +126,8 @@ impl Queue {
     async fn call(&self, action: &'static str, mut fields: Value) -> Result<Value, QueueError> {
         let failed = |why: String| QueueError::Failed(format!("{action} at the queue of {}: {why}", self.source));
         let broken = |error: reqwest::Error| failed(innermost(&error.without_url()));
+
+        // Sign and send the request.
         fields["QueueUrl"] = json!(self.url.as_str());
         let server = format!("{}/", self.url.origin().ascii_serialization());
         let body = fields.to_string();
@@ -137,6 +139,8 @@ impl Queue {
         let signed = self.signer.sign(action, &mut head).await?;
         let request = self.http.post(server).headers(head.headers).body(body).timeout(TIME_LIMIT);
         let mut response = request.send().await.map_err(broken)?;
+
+        // Read the response, up to the size limit.
         let mut bytes = Vec::new();
         while let Some(chunk) = response.chunk().await.map_err(broken)?
             && bytes.len() < MAX_RESPONSE
@@ -148,10 +152,12 @@ impl Queue {
         if status.is_success() && answer.is_object() {
             return Ok(answer);
         }
+
+        // The call has failed. Repeat only its error code, and only if that looks like an identifier.
         let code = answer["__type"].as_str().and_then(|name| name.rsplit(['#', '.']).next());
         let code = code.filter(|code| code.len() <= 64 && code.bytes().all(|byte| byte.is_ascii_alphanumeric()));
         if code.is_some_and(|code| code.contains("Token")) {
-            // Discard the credential, so that the next call obtains a new one.
+            // The session token was refused. Discard the credential, so that the next call obtains a new one.
             let _ = self.signer.refused(&signed);
         }
         Err(failed(format!(

@@ -30,23 +30,25 @@ const REQUEST_LIMIT: Duration = Duration::from_secs(10);
 const METADATA_CONNECT_LIMIT: Duration = Duration::from_secs(2);
 /// How long a program may take to print credentials.
 const PROGRAM_LIMIT: Duration = Duration::from_secs(60);
-/// The longest answer of a service or a program.
+/// The most bytes that are read from the response of a token service or the output of a credential program.
 const MAX_ANSWER: usize = 1 << 20;
 
 /// The agent's machine, limited to what one location may use of it.
 #[derive(Clone, Default, PartialEq, Eq, Hash)]
 pub(super) struct Host {
-    /// `None` without `credentials=agent`: there are then no variables, files, programs or metadata services.
+    /// The agent's environment variables. `None` without the option `credentials=agent`: the location may then use no
+    /// variables, files, programs or metadata services.
     pub(super) environment: Option<Environment>,
     pub(super) trust: Trust,
 }
 
 impl Host {
     /// Returns the agent's environment, or fails if the location may not use it.
-    fn lent(&self) -> Result<&Environment, Failure> {
+    fn permitted_environment(&self) -> Result<&Environment, Failure> {
         self.environment.as_ref().ok_or_else(|| Failure::refused("it needs the option `credentials=agent`"))
     }
 
+    /// Returns an environment variable, or `None` if it is unset or the location may not use the environment.
     pub(super) fn var(&self, name: &str) -> Option<String> {
         self.environment.as_ref()?.get(name)
     }
@@ -61,21 +63,25 @@ impl Host {
         self.var(name).ok_or_else(|| Failure::refused(format!("`{by}` is given without `{name}`")))
     }
 
+    /// Whether the environment variable `name` is set to `true`, in upper or lower case.
     pub(super) fn is_true(&self, name: &str) -> bool {
         self.var(name).is_some_and(|value| value.eq_ignore_ascii_case("true"))
     }
 
+    /// Returns the home directory: `HOME`, or else the system's entry for the user if the environment is this
+    /// machine's.
     fn home(&self) -> Option<PathBuf> {
         self.var("HOME").map(PathBuf::from).or_else(|| std::env::home_dir().filter(|_| self.is_this_machine()))
     }
 
+    /// Whether the location may use the agent's environment, and that environment describes the real machine.
     fn is_this_machine(&self) -> bool {
         self.environment.as_ref().is_some_and(Environment::is_this_machine)
     }
 
     /// The text of a file, or `None` if there is no such file. `~/` is the home directory.
     pub(super) fn read_if_present(&self, path: &str) -> Result<Option<String>, Failure> {
-        self.lent()?;
+        self.permitted_environment()?;
         let path = match (path.strip_prefix("~/"), self.home()) {
             // A service account often has a home directory that it cannot enter, which counts as having no file.
             (Some(below), Some(home)) if home.join(".").exists() => home.join(below).to_string_lossy().into_owned(),
@@ -101,9 +107,9 @@ impl Host {
         }
     }
 
-    /// Replaces a file below `~/` in one step. Only its owner can read the new file.
+    /// Atomically replaces the file at `path`, which is below `~/`. Only its owner can read the new file.
     pub(super) fn replace(&self, path: &str, text: &str) -> Result<(), Failure> {
-        self.lent()?;
+        self.permitted_environment()?;
         let write = || -> std::io::Result<()> {
             let file = self.home().ok_or(ErrorKind::NotFound)?.join(path.trim_start_matches("~/"));
             let mut temporary = tempfile::NamedTempFile::new_in(file.parent().ok_or(ErrorKind::NotFound)?)?;
@@ -117,7 +123,7 @@ impl Host {
     /// Runs a credential program with a time limit, and returns its standard output if it succeeds.
     pub(super) async fn run(&self, program: &str, arguments: &[&str]) -> Result<Vec<u8>, Failure> {
         let mut command = tokio::process::Command::new(program);
-        if let Some(given) = self.lent()?.given() {
+        if let Some(given) = self.permitted_environment()?.given() {
             command.env_clear().envs(given);
         }
         command.args(arguments).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null()).kill_on_drop(true);
@@ -187,7 +193,8 @@ impl Host {
         self.ask_at(None, provider).await
     }
 
-    /// Asks a provider whose URL is built in, and sends its request to `url` instead.
+    /// Obtains a credential from one of `reqsign`'s providers. If `url` is given, the provider's requests go there
+    /// instead of to its built-in URL.
     pub(super) async fn ask_at<P>(&self, url: Option<String>, provider: P) -> Result<Credential, Failure>
     where
         P: ProvideCredential<Credential: Into<Credential>>,
@@ -215,10 +222,12 @@ pub(super) fn post_form(url: &str) -> Builder {
     Request::post(url).header("content-type", "application/x-www-form-urlencoded")
 }
 
+/// Encodes fields as the body of an `application/x-www-form-urlencoded` request.
 pub(super) fn form<'a>(fields: impl IntoIterator<Item = (&'a str, &'a str)>) -> String {
     url::form_urlencoded::Serializer::new(String::new()).extend_pairs(fields).finish()
 }
 
+/// The failure for an HTTP request that cannot be built.
 pub(super) fn unsendable() -> Failure {
     Failure::refused("its URL or one of its headers is not valid")
 }
@@ -237,19 +246,22 @@ pub(super) fn is_metadata(url: &Url) -> bool {
     }
 }
 
-/// Classifies an error response. Only its code is repeated, because the message can quote the request.
+/// Turns a token service's error response into a failure, which is transient if the service is busy. Only the error
+/// code is repeated, because the message can quote the request.
 fn refusal(server: &str, status: StatusCode, body: &[u8]) -> Failure {
     const BUSY: [&str; 4] = ["Throttl", "RequestLimitExceeded", "IDPCommunicationError", "temporarily_unavailable"];
     let json = serde_json::from_slice::<Value>(body).unwrap_or_default();
     let text = String::from_utf8_lossy(body);
+    // The code is in one of three JSON fields or in XML. It is dropped unless it looks like an identifier.
     let code = [&json["error"], &json["error"]["status"], &json["Code"]].into_iter().find_map(Value::as_str);
     let code = code
         .or_else(|| text.split_once("<Code>")?.1.split('<').next())
         .filter(|code| code.len() <= 64 && code.bytes().all(|byte| byte.is_ascii_alphabetic() || b"._".contains(&byte)))
         .unwrap_or_default();
-    let entra = json["error_codes"][0].as_u64().map(|number| format!(" AADSTS{number}")).unwrap_or_default();
-    let why = format!("{server} answered {} {code}{entra}", status.as_u16()).trim_end().to_owned();
-    // Azure's metadata service answers 410 while it is updated.
+    // Microsoft Entra ID also numbers its errors.
+    let entra_code = json["error_codes"][0].as_u64().map(|number| format!(" AADSTS{number}")).unwrap_or_default();
+    let why = format!("{server} answered {} {code}{entra_code}", status.as_u16()).trim_end().to_owned();
+    // Status 410 counts as busy, because the metadata service of Azure returns it during an update.
     let is_busy = matches!(status.as_u16(), 408 | 410 | 429 | 500..) || BUSY.iter().any(|busy| code.contains(busy));
     if is_busy { Failure::transient(why) } else { Failure::refused(why) }
 }

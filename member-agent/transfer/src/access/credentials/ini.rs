@@ -5,10 +5,11 @@ use std::collections::BTreeMap;
 
 use super::credential::Failure;
 
-/// Settings by name. A nested one is called `parent.name`.
+/// The settings of one section, by name. A nested setting is called `parent.name`.
 pub(super) type Section = BTreeMap<String, String>;
 
-/// The sections of the file at `path`, by their headings. Settings without a value are left out.
+/// Parses `text` into its sections, by their headings. Settings without a value are left out. `path` only names the
+/// file in errors.
 pub(super) fn parse(path: &str, text: &str) -> Result<BTreeMap<String, Section>, Failure> {
     let mut sections = BTreeMap::<String, Section>::new();
     let mut heading = String::new();
@@ -20,6 +21,7 @@ pub(super) fn parse(path: &str, text: &str) -> Result<BTreeMap<String, Section>,
         if line.is_empty() || line.starts_with(['#', ';']) {
             continue;
         }
+        // This is `Some` if the line is indented further than the last outer setting, and so belongs to it.
         let inside = outer.clone().filter(|(outer, _)| depth > *outer);
         if let Some((name, _)) = line.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
             heading = name.replace(['"', '\''], "").split_whitespace().collect::<Vec<_>>().join(" ");
@@ -27,11 +29,13 @@ pub(super) fn parse(path: &str, text: &str) -> Result<BTreeMap<String, Section>,
             sections.entry(heading.clone()).or_default();
         } else if let Some((name, value)) = line.split_once(['=', ':']) {
             let mut name = name.trim().to_ascii_lowercase();
+            // Cut off a trailing comment, except from a command line, in which `#` and `;` can be arguments.
             let comment = [" #", " ;", "\t#", "\t;"].iter().filter_map(|start| value.find(start)).min();
             let value = match comment {
                 Some(start) if name != "credential_process" => value[..start].trim(),
                 _ => value.trim(),
             };
+            // Only a setting without a value can be a parent. In all other cases, this line is the new outer setting.
             match inside {
                 Some((_, Some(parent))) => name = format!("{parent}.{name}"),
                 _ => outer = Some((depth, value.is_empty().then(|| name.clone()))),

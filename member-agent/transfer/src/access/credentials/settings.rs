@@ -18,12 +18,12 @@ pub(super) struct Resolved {
     pub(super) region: Option<String>,
     pub(super) name: Option<String>,
     pub(super) protocol: Protocol,
-    /// `None` for unsigned requests, and so never with `credentials=agent`.
+    /// Where the credentials come from. `None` means unsigned requests, which `credentials=agent` never makes.
     pub(super) source: Option<Source>,
 }
 
 impl Resolved {
-    /// The options that select this server.
+    /// Returns the endpoint, region and account name as options of a location, leaving out those that are unset.
     pub(super) fn into_options(self) -> BTreeMap<String, String> {
         let all = [("endpoint", Some(self.endpoint)), ("region", self.region), ("account_name", self.name)];
         all.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?))).collect()
@@ -68,6 +68,7 @@ impl<'a> Settings<'a> {
         Ok(Self { location, host: Host { environment, trust: Trust::of(location)? } })
     }
 
+    /// Whether the location has the option `credentials=agent`, and so uses the agent's own identity.
     pub(super) fn is_agent(&self) -> bool {
         self.host.environment.is_some()
     }
@@ -76,12 +77,13 @@ impl<'a> Settings<'a> {
         self.location.option(name).map(str::to_owned)
     }
 
-    /// An option that is a server's URL.
+    /// Reads the option `name` as a server's URL, whose scheme defaults to `https`.
     pub(super) fn url(&self, name: &str) -> Result<Option<String>, Failure> {
         self.option(name).map(|value| server_url(&format!("option `{name}`"), &value, "https")).transpose()
     }
 
-    /// Refuses a location that has more than one of these options, or one beside `credentials`.
+    /// Checks that the location names at most one identity: only one of the options `names` and `credentials` may be
+    /// set.
     pub(super) fn one_identity(&self, names: &[&str]) -> Result<(), Failure> {
         let mut given = ["credentials"].iter().chain(names).filter(|name| self.location.option(name).is_some());
         match (given.next(), given.next()) {
@@ -126,7 +128,8 @@ pub(super) fn domain_of(url: &str) -> String {
     Url::parse(url).ok().and_then(|url| url.domain().map(str::to_owned)).unwrap_or_default()
 }
 
-/// Checks a value that will become one label of a host name or, with more `punctuation` allowed, one segment of a path.
+/// Returns `value` if it is safe in a host name or a path: it starts with a letter or digit, and has only letters,
+/// digits and `punctuation`. `what` names the value in the error.
 pub(super) fn plain<'a>(what: &str, value: &'a str, punctuation: &str) -> Result<&'a str, Failure> {
     let is_plain = value.starts_with(|first: char| first.is_ascii_alphanumeric())
         && value.chars().all(|letter| letter.is_ascii_alphanumeric() || punctuation.contains(letter));

@@ -1,4 +1,5 @@
-//! Azure's "Authorize with Shared Key". `reqsign` sorts headers by their bytes, which the service does not.
+//! Signs requests as Azure's "Authorize with Shared Key" specifies. `reqsign` is not used for this, because it sorts
+//! headers in another order than the service does.
 
 use std::collections::BTreeMap;
 
@@ -22,7 +23,8 @@ const STANDARD_HEADERS: [&str; 11] = [
     "range",
 ];
 
-/// Signs a request that repeats no header and no parameter.
+/// Adds the date and the Shared Key signature to a request's headers. The request must not repeat a header or a query
+/// parameter.
 pub(super) fn sign(request: &mut Parts, account: &str, key: &str) -> reqsign_core::Result<()> {
     request.headers.insert("x-ms-date", Timestamp::now().format_http_date().try_into()?);
     let signature = base64_hmac_sha256(&base64_decode(key)?, string_to_sign(request, account).as_bytes());
@@ -32,7 +34,9 @@ pub(super) fn sign(request: &mut Parts, account: &str, key: &str) -> reqsign_cor
     Ok(())
 }
 
+/// Builds the text that Shared Key signs: the method, standard headers, `x-ms-` headers, path and query, one per line.
 fn string_to_sign(request: &Parts, account: &str) -> String {
+    // An absent header and a content length of 0 are both signed as empty.
     let value = |name: &str| {
         let value = request.headers.get(name).filter(|value| name != "content-length" || *value != "0");
         value.map(|value| String::from_utf8_lossy(value.as_bytes()).trim().to_owned()).unwrap_or_default()

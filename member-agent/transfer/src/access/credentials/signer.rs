@@ -100,7 +100,7 @@ pub struct Signer {
     backend: Arc<str>,
 }
 
-/// Which credential signed a request, for [`Signer::refused`].
+/// Records which credential signed a request, so that [`Signer::refused`] knows which one the store has refused.
 pub struct Signed(Option<Arc<Secret>>);
 
 impl Signer {
@@ -129,6 +129,7 @@ impl Signer {
         Self { protocol: Arc::new(Protocol::aws("sqs", region)), ..self.clone() }
     }
 
+    /// Returns the current credential, obtaining or renewing it if necessary. Returns `None` for anonymous access.
     async fn secret(&self, op: &'static str) -> Result<Option<Arc<Secret>>, TransferError> {
         match &self.identity {
             Identity::Anonymous => Ok(None),
@@ -150,7 +151,8 @@ impl Signer {
         Ok(Signed(secret))
     }
 
-    /// Reports that the store refused a request's credential. Returns whether to sign and send it once more.
+    /// Reports that the store refused the credential of a request. Returns whether to sign and send the request once
+    /// more, which is only possible with a credential that can be renewed.
     pub fn refused(&self, signed: &Signed) -> bool {
         matches!((&self.identity, &signed.0), (Identity::Renewed(slot), Some(secret)) if slot.refused(secret))
     }
