@@ -65,12 +65,12 @@ use super::{Download, Reader, StorageBackend};
 use crate::TransferError;
 use crate::access::location::Access;
 
-/// The longest link that is read.
+/// The most bytes that the target of a symbolic link may have.
 const LINK_LIMIT: u64 = 4096;
 /// Maximum bytes to accept when an object is larger than expected.
 const MAX_OTHER_VERSION: u64 = 16 << 20;
 
-/// A prefix of a bucket.
+/// The backend for the objects below one prefix of a bucket.
 pub struct Objects {
     client: Arc<Client>,
     service: Box<dyn Service>,
@@ -79,15 +79,16 @@ pub struct Objects {
     compares: OnceCell<bool>,
     /// Set once the store has rejected a server-side copy.
     without_copies: AtomicBool,
-    /// How many server-side copies in a row the store has refused or not [`proven`].
+    /// How many server-side copies in a row the store has refused, or could not be verified by [`proven`].
     failed_copies: AtomicU32,
     /// How many copies in a row had parts whose ETags did not add up to the source's, as in a bucket with SSE-KMS.
     failed_part_copies: AtomicU32,
     /// Set while copies are verified by their CRCs, after the ETags of their parts have failed to verify one.
     prefers_crc: AtomicBool,
-    /// For a source: set once the location turned out to name one object and not a prefix.
+    /// Becomes true once a source turns out to name a single object instead of a prefix. `None` if the location must be
+    /// a prefix.
     single: Option<AtomicBool>,
-    /// The name to show in place of that object's own.
+    /// For a source that is a single object: the name to list it under, instead of its own.
     file_name: Option<RelativePath>,
     has_listed_metadata: bool,
     /// The size of the listed objects whose storage class has a fee for reading.
@@ -99,12 +100,14 @@ pub struct Objects {
 }
 
 impl Objects {
-    /// The bucket behind a backend, if it is one and is reached directly.
+    /// Downcasts a backend to an object store. Returns `None` for other backends, and for a bucket that is not reached
+    /// directly.
     pub(crate) fn behind(backend: &dyn Reader) -> Option<&Self> {
         backend.downcast_ref()
     }
 
-    /// The key of the object at a path: the prefix, followed by the path or by the raw key that the path stands for.
+    /// Returns the full key of the object at a path. For a path that encodes an unusual key, such as one with `//`,
+    /// that key is decoded.
     fn key(&self, path: &RelativePath) -> String {
         format!("{}{}", self.client.prefix, self.raw_key(path).as_deref().unwrap_or(path.as_str()))
     }
@@ -114,6 +117,7 @@ impl Objects {
         if directory.is_root() { self.client.prefix.clone() } else { format!("{}/", self.key(directory)) }
     }
 
+    /// Fetches the metadata of the object at a path.
     async fn object(&self, path: &RelativePath) -> Result<Object, TransferError> {
         self.service.stat(&self.key_to_read(path).await?).await
     }
@@ -134,7 +138,7 @@ impl Objects {
     }
 
     /// Returns `data` if it has exactly `length` bytes. Any other length is reported as a broken transfer.
-    fn whole(&self, data: Bytes, length: u64) -> Result<Bytes, TransferError> {
+    fn require_length(&self, data: Bytes, length: u64) -> Result<Bytes, TransferError> {
         if data.len() as u64 == length {
             return Ok(data);
         }
@@ -142,7 +146,8 @@ impl Objects {
         Err(TransferError::Unreachable { op: "read", backend: self.client.name.clone(), why })
     }
 
-    /// The entry of an object. The target of a link is read, unless the caller has the `contents`.
+    /// Converts an object to a listing's entry. For a link, the target is taken from `contents`, or else read from the
+    /// store.
     async fn found(
         &self,
         path: &RelativePath,
@@ -169,7 +174,8 @@ impl Objects {
         Ok(Found { path: path.clone(), entry: Entry::Symlink { target }, tag })
     }
 
-    /// Like [`Self::found`], but with the option `metadata=listing` it returns only the metadata that a listing has.
+    /// Converts an object to an entry like [`Self::found`]. With the option `metadata=listing`, it uses only the size
+    /// and time that a listing has.
     async fn shown(
         &self,
         path: &RelativePath,
@@ -235,7 +241,7 @@ impl Reader for Objects {
     async fn fetch(&self, path: &RelativePath, size: u64) -> Result<(Found, Bytes), TransferError> {
         let (object, data) =
             self.service.fetch(&self.key_to_read(path).await?, None, size.max(MAX_OTHER_VERSION)).await?;
-        let data = self.whole(data, object.size)?;
+        let data = self.require_length(data, object.size)?;
         Ok((self.shown(path, &object, Some(data.clone())).await?, data))
     }
 
@@ -248,7 +254,8 @@ impl Reader for Objects {
         let (version, _) = self.version_in(path, tag)?;
         let key = self.key_to_read(path).await?;
         let (object, data) = if size == 0 && self.raw_key(path).is_some() {
-            // A lifecycle rule archives markers too, and then only their metadata can be read.
+            // The object may be an empty directory marker that a lifecycle rule has archived. Only its metadata can be
+            // read then, so its contents are not requested.
             (self.service.stat(&key).await?, Bytes::new())
         } else {
             self.service.fetch(&key, Some(version), size).await?
@@ -256,7 +263,7 @@ impl Reader for Objects {
         if object.tag() != *tag {
             return Err(self.changed(path));
         }
-        let data = self.whole(data, object.size)?;
+        let data = self.require_length(data, object.size)?;
         Ok((
             self.found(path, &object, Some(data.clone())).await?.entry,
             self.client.attributes_of(&object).await?,
@@ -264,6 +271,7 @@ impl Reader for Objects {
         ))
     }
 
+    /// Reads a range. With a `tag`, a response that is shorter than that version allows is an error.
     async fn read(
         &self,
         path: &RelativePath,
@@ -273,9 +281,8 @@ impl Reader for Objects {
     ) -> Result<Bytes, TransferError> {
         let (version, size) = tag.map(|tag| self.version_in(path, tag)).transpose()?.unzip();
         let expected = size.map(|size| length.min(size.saturating_sub(offset)));
-        // A store that negotiates CRCs may not check them, and its writes are then verified by reading them back. Such
-        // a read detects trailing data by asking for more than was written, so do not cut its length to the expected
-        // size.
+        // Writes to S3 may be verified by reading them back, and such a read asks for extra bytes to detect trailing
+        // data. So the length is cut to the expected size only for other stores.
         let length = if self.dialect.negotiates_crc { length } else { expected.unwrap_or(length) };
         if length == 0 {
             return Ok(Bytes::new());
@@ -284,7 +291,7 @@ impl Reader for Objects {
         match expected.filter(|expected| *expected > data.len() as u64) {
             // The wanted version has this range, so if the store returns nothing, the object has changed.
             Some(_) if data.is_empty() => Err(self.changed(path)),
-            Some(expected) => self.whole(data, expected),
+            Some(expected) => self.require_length(data, expected),
             None => Ok(data),
         }
     }
@@ -359,6 +366,8 @@ impl Reader for Objects {
 
 #[dyn_async]
 impl StorageBackend for Objects {
+    /// Returns the file that the object's metadata describes, or `None` if the metadata has no mode, as when another
+    /// tool wrote it.
     async fn written_as(&self, path: &RelativePath) -> Result<Option<File>, TransferError> {
         let object = self.object(path).await?;
         Ok(object.mode.is_some().then(|| object.file()))
@@ -368,6 +377,8 @@ impl StorageBackend for Objects {
         self.client.support.dropped(attributes)
     }
 
+    /// Returns why the store refuses the key for this path, or that Fluvial reserves the name; `None` if it can be
+    /// written.
     fn refuses_name(&self, path: &RelativePath) -> Option<String> {
         (self.dialect.refuses)(&self.key(path)).or(is_hidden(path.as_str()).then_some(RESERVED_NAME)).map(str::to_owned)
     }
@@ -407,6 +418,7 @@ impl StorageBackend for Objects {
         if source.attributes.unread.is_some() {
             return Ok(None);
         }
+        // Copy only a readable file whose size, time and mode are already the wanted ones.
         if !source.is_file() || source.archive.is_some() || source.file() != (File { digest: None, ..*file }) {
             return Ok(None);
         }
@@ -416,6 +428,8 @@ impl StorageBackend for Objects {
         self.copy_unchanged(from, &source, path).await
     }
 
+    /// Copies the object server-side and leaves `from` in place, because object stores cannot rename. Returns `None` if
+    /// the source is archived or changed, or the store cannot copy it.
     async fn rename(
         &self,
         from: &RelativePath,
@@ -470,6 +484,7 @@ impl StorageBackend for Objects {
         self.service.abort(&key, upload).await
     }
 
+    /// Writes a marker object for an empty directory. Other directories need none, because their contents imply them.
     async fn make_directory(&self, path: &RelativePath, empty: bool) -> Result<(), TransferError> {
         if self.dialect.has_directory_modes {
             return if empty { self.put_directory(path, DIRECTORY_MODE).await } else { Ok(()) };
@@ -542,6 +557,7 @@ impl StorageBackend for Objects {
         Ok(())
     }
 
+    /// Stores a mode other than the default in the directory's marker object, if the store supports that.
     async fn set_directory_mode(&self, path: &RelativePath, mode: u32) -> Result<(), TransferError> {
         if self.dialect.has_directory_modes && mode != DIRECTORY_MODE {
             self.put_directory(path, mode).await
@@ -554,6 +570,7 @@ impl StorageBackend for Objects {
         Ok(false)
     }
 
+    /// Changes nothing and returns the same tag, because an object's metadata cannot be changed without rewriting it.
     async fn set_mode_and_time(&self, _: &RelativePath, tag: &Tag, _: &File) -> Result<Tag, TransferError> {
         Ok(tag.clone())
     }

@@ -38,8 +38,8 @@ impl Bucket for Objects {
         }
     }
 
-    /// If the store restores an object by changing its storage class, no second restore is requested. A lifecycle rule
-    /// that has archived the object again would keep doing so, and each further restore would be billed.
+    /// Restores an object again, unless this store restores by changing the storage class. Then it only reports the
+    /// state: a lifecycle rule would keep archiving the object, and each restore is billed.
     async fn restore_again(&self, path: &RelativePath, tier: RestoreTier, days: u32) -> Result<Restore, TransferError> {
         if !self.dialect.store.restores_in_place {
             return self.restore(path, tier, days).await;
@@ -67,6 +67,8 @@ impl Bucket for Objects {
         Err(TransferError::BadLocation { uri: self.client.name.clone(), why })
     }
 
+    /// Whether the object has any tags. Status 400 or 501 means that the store does not support tags, and counts as
+    /// none.
     async fn has_tags(&self, path: &RelativePath) -> Result<bool, TransferError> {
         let key = self.key(path);
         let mut found = Attributes::default();
@@ -82,6 +84,8 @@ impl Bucket for Objects {
         self.charged_bytes.load(Ordering::Relaxed)
     }
 
+    /// Reads the bucket's settings, and counts the old versions below the prefix on up to `COUNTED_PAGES` pages. A
+    /// failed listing ends the count.
     async fn settings(&self) -> BucketSettings {
         let mut settings = self.service.settings().await;
         let mut token = String::new();
@@ -98,6 +102,7 @@ impl Bucket for Objects {
                 break;
             }
         }
+        // Old versions prove that versioning is or was on, even if the setting could not be read.
         if settings.old_versions > Some(0) {
             settings.versioning = Some(true);
         }

@@ -33,7 +33,8 @@ use crate::backend::types::{if_possible, if_present};
 
 /// The metadata key that is `true` on an empty blob that stands for a directory.
 const IS_FOLDER: &str = "hdi_isfolder";
-/// The kind of the empty blob that replaces the blocks of an aborted upload, until it is deleted.
+/// The value of the kind metadata on a temporary empty blob. Writing that blob discards the blocks of an aborted
+/// upload.
 const ABORTED: &str = "aborted";
 
 #[derive(Default, Deserialize)]
@@ -75,8 +76,8 @@ struct Properties {
 
 impl From<Blob> for Object {
     fn from(Blob { name, properties, metadata, .. }: Blob) -> Self {
-        // An empty blob with the folder mark is a directory, unless its name ends with a slash, as an ordinary marker's
-        // does.
+        // An empty blob with the folder mark is a directory. A name that ends with a slash is an ordinary directory
+        // marker instead.
         let is_marked = metadata.iter().any(|(name, value)| name.eq_ignore_ascii_case(IS_FOLDER) && value == "true");
         let is_marked = is_marked && !name.ends_with('/');
         let mut object = Self {
@@ -96,10 +97,10 @@ impl From<Blob> for Object {
     }
 }
 
-/// What an upload id holds, as JSON.
+/// The state of a multipart upload. Its JSON serves as the upload id.
 #[derive(Serialize, Deserialize)]
 struct Upload {
-    /// The id of the block that is never committed.
+    /// The id of a block that is never committed. While it exists, so do the other blocks of the upload.
     marker: String,
     /// The blob's attributes. They are kept here because Azure accepts them only with the final block list.
     attributes: Attributes,
@@ -163,12 +164,13 @@ impl Azure {
         self.client.request(op, method, key)
     }
 
-    /// A request for contents or metadata, which a customer's key protects.
+    /// Builds a request that carries the customer's encryption key, if one is configured.
     fn encrypted<'a>(&'a self, op: &'static str, method: Method, key: &'a str) -> Request<'a> {
         self.request(op, method, key).encrypted()
     }
 
-    /// Sends a request about a name that ends with a slash. Returns false if the account has no such names.
+    /// Sends a request for a name that ends with a slash. Returns `false` if the account has a hierarchical namespace,
+    /// which forbids such names.
     async fn send_if_flat(&self, request: Request<'_>) -> Result<bool, TransferError> {
         if self.is_hierarchical.load(Ordering::Relaxed) {
             return Ok(false);
@@ -201,7 +203,8 @@ impl Azure {
         request.document(list).waiting(COMPLETE_LIMIT)
     }
 
-    /// Whether the list of uncommitted blocks contains this text. Returns true if the list may not be read.
+    /// Whether the XML list of a blob's uncommitted blocks contains `text`. Assumes that it does if the list is denied
+    /// or not implemented.
     async fn has_uncommitted(&self, key: &str, text: &str) -> Result<bool, TransferError> {
         let request = self.request("list parts", Method::GET, key).flag("comp=blocklist&blocklisttype=uncommitted");
         match if_present(request.send().await) {
@@ -210,8 +213,9 @@ impl Azure {
         }
     }
 
-    /// Waits for a copy as long as it makes progress, and returns the new blob if it succeeds.
-    async fn copied(&self, key: &str, id: &str) -> Result<Option<Object>, TransferError> {
+    /// Polls the server-side copy `id`, and returns the new blob once it succeeds. Returns `None` if the copy fails, is
+    /// superseded, or stalls; a stalled copy is aborted.
+    async fn wait_for_copy(&self, key: &str, id: &str) -> Result<Option<Object>, TransferError> {
         let mut backoff = Backoff::new(FIRST_PAUSE, MAX_PAUSE);
         let mut progress = None;
         let mut since = Instant::now();
@@ -248,7 +252,8 @@ impl Service for Azure {
         request.header("x-ms-rehydrate-priority", priority).send().await.map(drop)
     }
 
-    /// Versioning and lifecycle rules belong to the account, and the Blob service does not show them.
+    /// Reads only whether the container locks objects. Versioning and lifecycle rules belong to the account, and the
+    /// Blob service does not show them.
     async fn settings(&self) -> BucketSettings {
         let locks =
             ["x-ms-has-immutability-policy", "x-ms-has-legal-hold", "x-ms-immutable-storage-with-versioning-enabled"];
@@ -273,6 +278,8 @@ impl Service for Azure {
         Ok(Page { objects: blobs.blob.into_iter().map(Object::from).collect(), next: next_marker })
     }
 
+    /// Lists the blobs and the subdirectory prefixes directly below `prefix`. Returns `None` if they do not fit on one
+    /// page.
     async fn list_level(&self, prefix: &str) -> Result<Option<(Vec<Object>, Vec<String>)>, TransferError> {
         let Listing { blobs, next_marker } = self.listing(&KeyRange::all(prefix), "/", AZURE.page).await?;
         let prefixes = blobs.blob_prefix.iter().map(|directory| directory.name.clone()).collect();
@@ -305,7 +312,8 @@ impl Service for Azure {
         Ok(created(&request.payload(payload).create(attributes).await?.reply))
     }
 
-    /// Copy Blob may finish after its response, keeps the source's content headers, and takes no customer's key.
+    /// Copies a blob with Copy Blob, and waits for it. Returns `None` if the copy fails, or if either side uses a
+    /// customer's key, which Copy Blob does not accept.
     async fn copy(
         &self,
         from: &Client,
@@ -321,11 +329,12 @@ impl Service for Azure {
             .header("x-ms-copy-source", format!("{}/{}{token}", from.route.url, encoded_path(&source.key)))
             .header("x-ms-source-if-match", format!("\"{}\"", source.version));
         let accepted = request.create(attributes).await?.reply;
-        let copy = self.copied(key, accepted.header("x-ms-copy-id").unwrap_or_default()).await?;
+        let copy = self.wait_for_copy(key, accepted.header("x-ms-copy-id").unwrap_or_default()).await?;
         let Some(copy) = copy.filter(|copy| copy.size == source.size) else { return Ok(None) };
         if copy.attributes.content_headers() == attributes.content_headers() {
             return Ok(Some(Created { version: copy.version, crc: None }));
         }
+        // Copy Blob has kept the source's content headers, so set the wanted ones.
         let mut request = self.request("copy", Method::PUT, key).flag("comp=properties").if_match(Some(&copy.version));
         for (name, value) in attributes.content_headers() {
             request = request.header(format!("x-ms-blob-{name}"), value);
@@ -333,12 +342,14 @@ impl Service for Azure {
         Ok(Some(created(&request.send().await?)))
     }
 
+    /// Starts an upload by staging a marker block of one byte. Returns an upload id that holds the marker and the
+    /// attributes.
     async fn begin(&self, key: &str, attributes: &Attributes) -> Result<String, TransferError> {
         let marker = BASE64_STANDARD.encode(rand::random::<[u8; 16]>());
         let byte = Payload::of("0".into(), None);
         let mut staged = self.put_block(key, &marker, &byte).await;
         if has_code(&staged, "InvalidBlobOrBlock") {
-            // Another tool left blocks whose ids have another length.
+            // Azure needs all block ids of a blob to have one length. Another tool's blocks differ, so discard them.
             self.abort(key, "").await?;
             staged = self.put_block(key, &marker, &byte).await;
         }
@@ -350,6 +361,8 @@ impl Service for Azure {
         self.has_uncommitted(key, &marker).await
     }
 
+    /// Stages a block. Its id is its number and a prefix of its MD5, so a block list can commit only the intended
+    /// bytes.
     async fn put_part(&self, key: &str, _: &str, number: u32, payload: &Payload) -> Result<Created, TransferError> {
         let id = BASE64_STANDARD.encode([&number.to_be_bytes(), &payload.md5()[..12]].concat());
         self.put_block(key, &id, payload).await.map(|()| Created { version: id, crc: None })
@@ -394,6 +407,8 @@ impl Service for Azure {
         if has_code(&deleted, "DirectoryIsNotEmpty") { Ok(()) } else { deleted.map(drop) }
     }
 
+    /// Writes the marker `name/`, or a real directory if the account has a hierarchical namespace. An existing
+    /// directory is no error.
     async fn make_directory(&self, name: &str) -> Result<(), TransferError> {
         let made = match self.send_if_flat(self.directory(&format!("{name}/"))).await {
             Ok(false) => self.directory(name).header("if-none-match", "*").send().await.map(drop),

@@ -15,7 +15,7 @@ use md5::{Digest as _, Md5};
 use crate::TransferError;
 use crate::backend::local::blocking;
 
-/// Shorter data is summed inline, in under a millisecond.
+/// Below this many bytes, an MD5 takes under a millisecond, and is computed without a blocking thread.
 const MD5_INLINE: usize = 128 << 10;
 const CRC_INLINE: usize = 8 << 20;
 /// S3's header for the CRC, in requests and responses.
@@ -23,7 +23,7 @@ pub(super) const CRC_HEADER: &str = "x-amz-checksum-crc64nvme";
 
 pub(super) type Crc = CrcAlgorithm;
 
-/// A CRC as S3 writes it.
+/// Formats a CRC as S3 does: eight big-endian bytes in base64.
 pub(super) fn show_crc(crc: u64) -> String {
     BASE64_STANDARD.encode(crc.to_be_bytes())
 }
@@ -37,7 +37,7 @@ pub(super) struct Payload {
     pub(super) data: Bytes,
     md5: OnceLock<[u8; 16]>,
     pub(super) crc: Option<u64>,
-    /// The checksums are wrong on purpose, so a rejection is not retried.
+    /// Whether the checksums are wrong on purpose, to test the store. A rejection is then not retried.
     pub(super) is_probe: bool,
 }
 
@@ -46,9 +46,11 @@ impl Payload {
         Self { md5: OnceLock::new(), crc: crc.map(|crc| checksum(crc, &data)), data, is_probe: false }
     }
 
-    /// As [`Payload::of`], on a blocking thread if the data is large.
+    /// Builds a payload like [`Payload::of`]. For large data, the CRC and, with `needs_md5`, the MD5 are computed on a
+    /// blocking thread.
     pub(super) async fn compute(data: Bytes, crc: Option<Crc>, needs_md5: bool) -> Result<Self, TransferError> {
-        if data.len() < if needs_md5 { MD5_INLINE } else { CRC_INLINE } {
+        let inline_limit = if needs_md5 { MD5_INLINE } else { CRC_INLINE };
+        if data.len() < inline_limit {
             return Ok(Self::of(data, crc));
         }
         blocking(move || {
@@ -76,8 +78,8 @@ impl Payload {
     }
 }
 
-/// What the journal keeps of a part. Journals and the nodes of a copy have two spellings of it: `ETAG[ CRC LENGTH 0|1]`
-/// for S3, and `CRC LENGTH NAME` for the others.
+/// The record of an uploaded part, which the journal keeps and the nodes of a copy exchange. As text it is `ETAG[ CRC
+/// LENGTH 0|1]` for S3, and `CRC LENGTH NAME` for other stores.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Receipt {
     /// The part's ETag or block id.

@@ -32,7 +32,7 @@ use crate::backend::transport::http::{DOT_SEGMENT, REQUEST_LIMIT, body_limit, ha
 
 /// How often one attempt may change its route: once for the region, and once for the addressing style.
 const MAX_CORRECTIONS: u32 = 2;
-/// The longest listing: 5,000 blobs with 8 KiB of metadata each.
+/// The default limit on the size of a response. It fits the longest listing: 5,000 blobs with 8 KiB of metadata each.
 const MAX_DOCUMENT: u64 = 64 << 20;
 /// The longest document with the tags of an object.
 const MAX_TAGGING: u64 = 64 << 10;
@@ -48,7 +48,7 @@ pub(super) fn encoded_path(key: &str) -> String {
     utf8_percent_encode(key, IN_PATHS).to_string()
 }
 
-/// A prefix of a bucket, and the means to reach it.
+/// Sends the requests for one prefix of a bucket, and remembers what the store turns out to support.
 pub(super) struct Client {
     pub(super) dialect: &'static Dialect,
     /// The display name.
@@ -71,7 +71,7 @@ pub(super) struct Client {
     /// Whether listings ask for the objects' metadata, which MinIO supports. It is on during a scan, until the store
     /// refuses it.
     pub(super) lists_metadata: AtomicBool,
-    /// Set once the store has refused a write for the quotes in its condition.
+    /// Set once the store has refused a conditional write because the ETag in the condition was quoted.
     pub(super) refuses_quoted_etags: AtomicBool,
     /// Whether the answer to a HEAD may lack the number of tags although the object has some. It is set until the store
     /// has given that number, or has shown that it has no tags.
@@ -105,7 +105,8 @@ impl Client {
         self.sends_crc.load(Ordering::Relaxed)
     }
 
-    /// What the store can keep of `attributes`, with the mode and time of `file`.
+    /// Returns the attributes to write: the part of `attributes` that the store accepts, plus the mode and time of
+    /// `file` as metadata.
     pub(super) fn stored(&self, file: &File, attributes: &Attributes) -> Attributes {
         let mut stored = self.support.kept(attributes);
         // If the source object has no mode, its copy must not get one. A later download would otherwise take the
@@ -119,7 +120,8 @@ impl Client {
         stored
     }
 
-    /// An object's attributes. Only tags take a request.
+    /// Returns an object's attributes, and fetches its tags if it has or may have any. A refusal to show known tags is
+    /// noted in the result, and is not an error.
     pub(super) async fn attributes_of(&self, object: &Object) -> Result<Attributes, TransferError> {
         let mut attributes = object.attributes.clone();
         attributes.has_mode.0 = Some(object.permissions().is_some());
@@ -152,7 +154,8 @@ impl Client {
         Ok(attributes.tags)
     }
 
-    /// The error for an object whose stored bytes cannot be read.
+    /// Builds the error for a gzipped object that the store decompresses for every reader, so that its stored bytes
+    /// cannot be read.
     fn unpacked(&self, path: &str) -> TransferError {
         let backend = self.name.clone();
         let path = path.to_owned();
@@ -226,7 +229,7 @@ impl<'a> Request<'a> {
         Self { url, ..self }
     }
 
-    /// Adds text to the query as it is.
+    /// Appends `text` to the query string, without escaping it.
     pub(super) fn flag(mut self, text: &str) -> Self {
         self.url.push(if self.url.contains('?') { '&' } else { '?' });
         self.url.push_str(text);
@@ -264,7 +267,7 @@ impl<'a> Request<'a> {
         self
     }
 
-    /// Adds the customer's key, if there is one.
+    /// Adds the headers with the customer's encryption key, if one is configured.
     pub(super) fn encrypted(self) -> Self {
         let client = self.client;
         self.headers(&client.options.customer_key)
@@ -276,11 +279,14 @@ impl<'a> Request<'a> {
         self.creating_in(None, is_file)
     }
 
-    /// Like `creating`, but uses the object's `own_class` if the location keeps storage classes.
+    /// Adds the storage class and the other headers for a new object. `own_class`, the class of the source object,
+    /// overrides the configured one if the location keeps storage classes.
     fn creating_in(mut self, own_class: Option<&str>, is_file: bool) -> Self {
         let Client { options, dialect, prefix, .. } = self.client;
         let is_file = is_file && !self.path.ends_with('/');
-        if let Some(class) = own_class.filter(|_| options.keeps_classes).or(options.storage_class.as_deref())
+        let kept_class = if options.keeps_classes { own_class } else { None };
+        // An archive class applies only to the user's files, because Fluvial must be able to read its own records.
+        if let Some(class) = kept_class.or(options.storage_class.as_deref())
             && (!is_archive(class) || (is_file && !own_names::has_prefix(prefix) && !own_names::has_prefix(self.path)))
         {
             self = self.header(dialect.class, class);
@@ -294,7 +300,7 @@ impl<'a> Request<'a> {
         Self { limit: body_limit(MAX_BUFFERED.min(body.len() as u64)), body, ..self }
     }
 
-    /// Sends the data with a checksum.
+    /// Sets the body to the payload's data, and arranges for its CRC or MD5 to be sent.
     pub(super) fn payload(mut self, payload: &'a Payload) -> Self {
         if let Some(crc) = payload.crc {
             self = self.crc_header(CRC_HEADER, show_crc(crc));
@@ -302,7 +308,7 @@ impl<'a> Request<'a> {
         Self { payload: Some(payload), ..self }.body(payload.data.clone()).probing(payload.is_probe)
     }
 
-    /// Sends a short text with its MD5.
+    /// Sets the body to a short text, and adds its MD5 as a header.
     pub(super) fn document(self, text: String) -> Self {
         let payload = Payload::of(text.into(), None);
         self.header("content-md5", payload.content_md5()).body(payload.data)
@@ -318,8 +324,8 @@ impl<'a> Request<'a> {
         Self { limit, ..self }
     }
 
-    /// Marks a request to which the store answers 200 before it has done the work. The store may then be silent for
-    /// `limit`, and only the body tells the outcome.
+    /// Marks a request for which the store sends status 200 before it has finished, so that only the body shows
+    /// success. The store may stay silent for `limit`.
     pub(super) fn working(self, limit: Duration) -> Self {
         Self { limit, needs_result: true, ..self }
     }
@@ -347,6 +353,7 @@ impl<'a> Request<'a> {
                 }
             }
         };
+        // A test with a wrong CRC always sends it, even if other requests no longer do.
         let with_crc = !self.crc_headers.is_empty() && (self.expects_damage || self.client.sends_crc());
         match retried(|| attempt(with_crc)).await {
             Err(error) if with_crc && !self.expects_damage && may_refuse_crc(&error) => {}
@@ -378,15 +385,22 @@ impl<'a> Request<'a> {
             request.headers.extend(described.into_iter().map(|(name, value)| (name.into(), value)));
             let error = match request.send_noting(&is_unsure).await {
                 Ok(reply) => {
-                    own_class.filter(|_| class.is_none()).into_iter().for_each(|class| support.class_refused(class));
-                    tags_refused.iter().for_each(|code| support.tags_refused(attributes, code));
+                    // Remember what had to be left out, so that later writes omit it from the start.
+                    if let (Some(refused), None) = (own_class, class) {
+                        support.class_refused(refused);
+                    }
+                    if let Some(code) = &tags_refused {
+                        support.tags_refused(attributes, code);
+                    }
                     return Ok(Creation { reply, may_be_repeated: is_unsure.into_inner() });
                 }
                 Err(error) => error,
             };
             lacks_class |= names_storage_class(&error);
             match refusal_of_tags(&error) {
+                // The error may be about the class or the tags, so try without the class first.
                 refusal if class.is_some() && (lacks_class || refusal.is_some()) => class = None,
+                // Then try without the tags, and with the class again unless the store is known to lack it.
                 Some(code) if !attributes.tags.is_empty() && tags_refused.is_none() => {
                     tags_refused = Some(code.to_owned());
                     class = own_class.filter(|_| !lacks_class);
@@ -408,6 +422,7 @@ impl<'a> Request<'a> {
                 done => done,
             };
         }
+        // Keep a suspect reply as the fallback. There is none if the reply was longer than expected.
         let first = match self.send().await {
             Ok(reply) if self.client.dialect.may_unpack && may_be_unpacked(&self.method, &reply) => Some(reply),
             Err(error) if self.client.dialect.may_unpack && is_too_long(&error) => None,
@@ -421,7 +436,7 @@ impl<'a> Request<'a> {
         }
     }
 
-    /// Reads a range that is not empty; fewer bytes at the end of the object.
+    /// Reads `length` bytes from `offset`, or fewer at the end of the object. `length` must not be 0.
     pub(super) async fn range(self, offset: u64, length: u64) -> Result<Bytes, TransferError> {
         let reply = self.expecting(length).send_range(offset, length).await?;
         Ok(reply.map(|reply| reply.body).unwrap_or_default())
@@ -482,6 +497,7 @@ impl<'a> Request<'a> {
         // S3 decodes a key's slashes before it checks the signature. Some other stores check the path as it was sent.
         let mut signs_escaped = false;
         loop {
+            // Build, sign and send the request.
             let route = current().clone();
             let mut parts = self.parts(&route.url, with_crc)?;
             if signs_escaped {
@@ -500,8 +516,11 @@ impl<'a> Request<'a> {
                 if !self.needs_result || is_finished(&reply.text(), dialect) {
                     return Ok(reply);
                 }
+                // The store sent 200 early and then failed, so treat it as a server error.
                 reply.status = StatusCode::INTERNAL_SERVER_ERROR;
             }
+
+            // Repeat the request with the region or addressing style that the store asks for.
             if dialect.redirects
                 && corrections < MAX_CORRECTIONS
                 && let Some(corrected) = route.corrected(bucket, &reply)
@@ -510,6 +529,7 @@ impl<'a> Request<'a> {
                 corrections += 1;
                 continue;
             }
+            // The store may have checked the signature against the escaped path, so sign that path instead.
             if has_dots && !signs_escaped && reply.status == StatusCode::FORBIDDEN {
                 signs_escaped = true;
                 continue;
@@ -522,8 +542,10 @@ impl<'a> Request<'a> {
                 // The store or a proxy has normalized the path, which says nothing about the credentials.
                 return Err(client.bad_entry(path, DOT_SEGMENT));
             }
+            // Repeat the request once if its credential was refused and can be renewed.
             let is_refused = matches!(error, TransferError::CredentialsRefused { .. });
-            if !(is_refused && std::mem::take(&mut may_renew) && route.account.signer.refused(&signed)) {
+            let will_renew = is_refused && std::mem::take(&mut may_renew) && route.account.signer.refused(&signed);
+            if !will_renew {
                 return Err(error);
             }
         }
@@ -566,7 +588,10 @@ impl<'a> Request<'a> {
     }
 }
 
-/// Whether the body that follows an early 200 reports success. S3's body may be cut off, and Ceph's may lack the ETag.
+/// Whether the XML body that follows an early status 200 reports success: it has an ETag, or else it has no error code
+/// and is complete.
+///
+/// S3's body may be cut off, and Ceph's may lack the ETag.
 fn is_finished(xml: &str, dialect: &Dialect) -> bool {
     element(xml, "ETag").is_some_and(|etag| !etag.is_empty())
         || (element(xml, "Code").is_none()

@@ -16,7 +16,7 @@ pub const MAX_SERVER_SIDE_COPY_BYTES: u64 = 5 << 30;
 /// The namespace attribute of the root element of S3's XML documents.
 pub(super) const S3_NAMESPACE: &str = " xmlns=\"http://s3.amazonaws.com/doc/2006-03-01/\"";
 
-/// A store's conventions.
+/// The conventions and limits in which one kind of object store differs from the others.
 pub(super) struct Dialect {
     /// Chooses the credentials and the signature of requests. Every other difference gets a field of its own.
     pub(super) cloud: Cloud,
@@ -47,7 +47,7 @@ pub(super) struct Dialect {
     pub(super) page: usize,
     /// Whether a listing can begin at any key.
     pub(super) lists_from_key: bool,
-    /// Why a key cannot be written, if it cannot.
+    /// Returns why the store cannot hold a key, or `None` if it can.
     pub(super) refuses: fn(&str) -> Option<&'static str>,
     /// Whether a key may begin or end with white space.
     pub(super) has_padded_keys: bool,
@@ -59,7 +59,8 @@ pub(super) struct Dialect {
     pub(super) negotiates_crc: bool,
     /// Whether a store may unpack an object with `Content-Encoding: gzip` unless the request accepts that.
     pub(super) may_unpack: bool,
-    /// A header without which a range beyond the end returns the whole object.
+    /// The name and value of a header that makes the store honour ranges strictly. Without it, a range beyond the end
+    /// returns the whole object.
     pub(super) strict_ranges: Option<(&'static str, &'static str)>,
     /// Whether a refusal can name the region or the style of address to use instead.
     pub(super) redirects: bool,
@@ -132,7 +133,7 @@ pub(super) struct S3Api {
     pub(super) lock: (&'static str, &'static str),
     /// The largest object that one request copies.
     pub(super) max_copy_bytes: u64,
-    /// What precedes the bucket in the name of a copy's source.
+    /// The text before the bucket's name in the header that names the source of a server-side copy.
     pub(super) copy_source_prefix: &'static str,
     /// Whether a copy keeps the attributes of its source unless it is given others.
     pub(super) copies_attributes: bool,
@@ -148,7 +149,7 @@ impl Dialect {
         self.s3_api.as_ref().expect("only a dialect with S3's API is opened with its service")
     }
 
-    /// [`S3Api::has_md5_etags`], or false for a store without S3's API.
+    /// Whether this store's ETags are derived from MD5s ([`S3Api::has_md5_etags`]). False for a store without S3's API.
     pub(super) fn has_md5_etags(&self) -> bool {
         self.s3_api.as_ref().is_some_and(|api| api.has_md5_etags)
     }
@@ -307,7 +308,8 @@ pub(super) static GCS: Dialect = Dialect {
     s3_api: None,
 };
 
-/// Azure's ETag changes on every write, including metadata updates. Metadata names cannot contain `-`.
+/// The dialect of Azure Blob Storage. Its ETag changes on every write, including metadata updates, and its metadata
+/// names cannot contain `-`.
 pub(super) static AZURE: Dialect = Dialect {
     cloud: Cloud::Azure,
     addressing: Addressing::AlwaysPath,

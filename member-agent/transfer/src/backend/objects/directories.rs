@@ -25,8 +25,9 @@ impl Objects {
         let mut waiting = vec![prefix];
         let mut running = FuturesUnordered::new();
         loop {
-            let started = waiting.len().saturating_sub(CONCURRENCY - running.len());
-            running.extend(waiting.drain(started..).map(|prefix| self.list_or_split(prefix, pages)));
+            // Start as many waiting directories as there are free slots, from the end of the list.
+            let left_waiting = waiting.len().saturating_sub(CONCURRENCY - running.len());
+            running.extend(waiting.drain(left_waiting..).map(|prefix| self.list_or_split(prefix, pages)));
             let Some(directories) = running.try_next().await? else { return Ok(()) };
             if pages.is_closed() {
                 return Ok(());
@@ -45,9 +46,10 @@ impl Objects {
         let mut range = KeyRange::all(&prefix);
         let mut page = self.page(range.clone(), self.dialect.page).await?;
         let directory_of = |object: &Object| Some(object.key.strip_prefix(&prefix)?.split_once('/')?.0.to_owned());
-        let touched = page.objects.iter().filter_map(directory_of).collect::<BTreeSet<_>>().len();
+        let subdirectories = page.objects.iter().filter_map(directory_of).collect::<BTreeSet<_>>().len();
+        // Split only a directory that has several pages, and whose first page shows a few large subdirectories.
         if !page.next.is_empty()
-            && (1..=DIRECTORIES_PER_PAGE).contains(&touched)
+            && (1..=DIRECTORIES_PER_PAGE).contains(&subdirectories)
             && let Some((objects, directories)) = self.service.list_level(&prefix).await?
         {
             let _ = pages.send(objects).await;

@@ -51,13 +51,13 @@ pub(super) const INVALID_REGION: &str = "InvalidRegionName";
 const INVALID_CLASS: &str = "InvalidStorageClass";
 /// Error codes for refusals that granting a permission would not fix.
 const BLOCKED: &[&str] = &["AccountIsDisabled", "accountDisabled", "UserDisable", "KeyBasedAuthenticationNotPermitted"];
-/// Parts of the codes and phrases of the messages, in lower case, with which stores refuse to change a locked object.
-/// S3, MinIO and GCS may give a general code, and name the lock only in the message.
+/// Lowercase parts of the error codes with which stores refuse to change a locked object. S3, MinIO and GCS may name
+/// the lock only in the message, which `LOCK_PHRASES` matches.
 const LOCK_CODES: [&str; 5] =
     ["immutable", "objectlocked", "retentionpolicynotmet", "underactivehold", "leaseidmissing"];
 const LOCK_PHRASES: [&str; 3] = ["protected by object lock", "worm protected", "is under active"];
 
-/// Phrases in the code or the message of a denial, and what each means. The first that occurs applies.
+/// Pairs of a phrase in an access denial's code or message, and the advice to show for it. The first match applies.
 const DENIALS: [(&str, &str); 11] = [
     (
         "AuthorizationPermissionMismatch",
@@ -109,6 +109,7 @@ impl Failed<'_> {
         let has_s3_errors = self.dialect.has_s3_errors;
         let lower = message.to_ascii_lowercase();
         let says = |phrases: &[&str]| phrases.iter().any(|phrase| lower.contains(phrase));
+        // The first letter is left out of one pattern, so that it matches in both upper and lower case.
         let is_about_key = given.contains("ustomerEncryptionKey") || given.contains("CustomerSpecifiedEncryption");
         let is_about_kms = given.starts_with("KMS.") || message.contains("kms:") || message.contains("KMS");
         let is_about_lock =
@@ -206,7 +207,7 @@ fn without_bucket(endpoint: &str, bucket: &str) -> Option<String> {
     Some(format!("{scheme}://{server}"))
 }
 
-/// The code of a denial, the permission that its message names, and the remedy.
+/// Describes an access denial: its code, the permission that its message names, and advice, as far as each is known.
 fn cause_of_denial(code: &str, message: &str) -> String {
     let is_permission = |word: &&str| {
         ["s3:", "storage.objects.", "storage.buckets.", "storage.multipartUploads."]

@@ -52,7 +52,7 @@ fn created(resource: Resource) -> Created {
     Created { crc: resource.crc32c.as_deref().and_then(crc_of), version: resource.generation }
 }
 
-/// The JSON API's URL of something in a bucket.
+/// Returns the JSON API's URL for the resource path `below` in the client's bucket.
 fn json_url(client: &Client, below: &str) -> String {
     format!("{}/storage/v1/b/{}/{below}", client.route.account.endpoint, client.bucket)
 }
@@ -71,7 +71,7 @@ impl Gcs {
         self.client.request(op, method, key).at(json_url(&self.client, &format!("o/{}", encoded(key))))
     }
 
-    /// The request for a page of the bucket's objects (`o`) or `folders`.
+    /// Builds the request for one page of a listing. `collection` is `o` for objects, or `folders`.
     fn listing(&self, collection: &str, prefix: &str, token: &str) -> Request<'_> {
         let request = self.client.request("list", Method::GET, "").at(json_url(&self.client, collection));
         request.query("prefix", prefix).query("pageToken", token)
@@ -119,8 +119,8 @@ impl Service for Gcs {
         let Ok(bucket) = request.json::<serde_json::Value>().await else { return BucketSettings::default() };
         let retains = bucket["retentionPolicy"].is_object() || bucket["objectRetention"]["mode"] == "Enabled";
         BucketSettings {
-            // If versioning is turned off, the answer is unknown, because only old versions would show whether it was
-            // ever on.
+            // An absent setting means that versioning was never on. If it is explicitly off, old versions may still
+            // exist, so the result is unknown.
             versioning: bucket["versioning"]["enabled"].as_bool().map_or(Some(false), |is_on| is_on.then_some(true)),
             object_lock: Some(retains || bucket["defaultEventBasedHold"].as_bool() == Some(true)),
             lifecycle_rules: Some(bucket["lifecycle"]["rule"].as_array().map_or(0, Vec::len) as u64),
@@ -157,6 +157,8 @@ impl Service for Gcs {
         request.query("ifGenerationMatch", generation.unwrap_or_default()).header("accept-encoding", "gzip")
     }
 
+    /// Reads an object and its metadata, reusing the metadata from a listing if it has this version. An object of more
+    /// than `most` bytes is reported as changed.
     async fn fetch(&self, key: &str, version: Option<&str>, most: u64) -> Result<(Object, Bytes), TransferError> {
         let object = match version.and_then(|version| self.listed.get(key, version)) {
             Some(resource) => self.object(&resource)?,
@@ -170,6 +172,7 @@ impl Service for Gcs {
         Ok((object, reply.body))
     }
 
+    /// Uploads an object in one `multipart/related` request: its JSON metadata, followed by its data.
     async fn put(&self, key: &str, attributes: &Attributes, payload: &Payload) -> Result<Created, TransferError> {
         let client = &*self.client;
         let mut resource = describing(attributes, self.client.options.storage_class.as_deref());
@@ -193,7 +196,8 @@ impl Service for Gcs {
         request.probing(payload.is_probe).json().await.map(created)
     }
 
-    /// Copies with GCS's rewrite call, which must be repeated if the location, the storage class or the key changes.
+    /// Copies with GCS's rewrite call, and repeats the call until the copy is done. Returns `None` if it makes no
+    /// progress.
     async fn copy(
         &self,
         from: &Client,
@@ -210,7 +214,7 @@ impl Service for Gcs {
             .body(describing(attributes, self.client.options.storage_class.as_deref()).to_string())
             .waiting(COMPLETE_LIMIT);
         let mut token = String::new();
-        // A call copies a multiple of 1 MiB, so a store that needs many more is making no progress.
+        // Each call copies at least 1 MiB, so allow one call per MiB and 16 spare ones.
         for _ in 0..(source.size >> 20) + 16 {
             let rewrite: Rewrite = request.clone().query("rewriteToken", &token).json().await?;
             if rewrite.done {
@@ -233,10 +237,11 @@ impl Service for Gcs {
         if_present(self.request("remove", Method::DELETE, key).send().await).map(drop)
     }
 
-    /// The folders of a hierarchical namespace outlast their objects. GCS deletes only empty ones.
+    /// Deletes the folders below the prefix, deepest first. In a bucket with a hierarchical namespace, they remain
+    /// after their objects are deleted.
     async fn remove_unlisted_directories(&self) -> Result<(), TransferError> {
-        // Errors are ignored: flat buckets and emulators refuse this request in various ways, and empty folders hold no
-        // data.
+        // A failure of the first request counts as no folders: flat buckets and emulators refuse it in various ways,
+        // and empty folders hold no data.
         let first = self.listing("folders", &self.client.prefix, "").send_once(false).await.ok();
         let mut page: Listing = first.and_then(|reply| serde_json::from_slice(&reply.body).ok()).unwrap_or_default();
         let mut folders = Vec::new();

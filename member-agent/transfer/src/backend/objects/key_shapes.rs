@@ -20,7 +20,8 @@ pub(super) enum Shape {
 }
 
 impl Shape {
-    /// The shapes of a whole key, which includes the prefix.
+    /// Returns the unusual properties of a full key, including its prefix. `is_shadowed` says that a directory has the
+    /// same name as the object.
     pub(super) fn of(key: &str, size: u64, is_shadowed: bool) -> impl Iterator<Item = Self> + use<> {
         let shapes = [
             (Self::LeadingSlash, key.starts_with('/')),
@@ -33,8 +34,8 @@ impl Shape {
         shapes.into_iter().filter_map(|(shape, applies)| applies.then_some(shape))
     }
 
-    /// The keys that test whether a store keeps this shape, with `@` in place of the probe's name. However a store
-    /// changes them, they stay below the prefix.
+    /// Returns the keys to write to test whether a store preserves this shape. `@` stands for a unique test name. The
+    /// keys stay below the prefix even if the store normalizes them.
     pub(super) const fn probes(self) -> &'static [&'static str] {
         match self {
             Self::Marker => &["@/", "@/@"],
@@ -58,7 +59,7 @@ impl Shape {
     }
 }
 
-/// What a store does with a raw key.
+/// How a store treats a raw key, which is a key that no ordinary file path can represent.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Support {
     Kept,
@@ -68,11 +69,13 @@ pub(crate) enum Support {
     Refused(String),
 }
 
-/// The recent results of probes, by the URL of the prefix.
+/// The recent results of testing stores for unusual keys, and their times, by the URL of the prefix and the key's
+/// shape.
 #[derive(Default)]
 pub(super) struct Probed(pub(super) Mutex<HashMap<(String, Shape), (Instant, Support)>>);
 
-/// A backend's state for raw keys.
+/// Whether a backend may use raw keys, which no ordinary file path can represent, and what is known of its store's
+/// support for them.
 pub(super) struct RawKeys {
     pub(super) are_allowed: AtomicBool,
     pub(super) probed: Arc<Probed>,

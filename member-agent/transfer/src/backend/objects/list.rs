@@ -44,8 +44,8 @@ impl Objects {
         self.client.options.keeps_classes
     }
 
-    /// Lists with [`Detail::Tags`]. If the store also lists a file's metadata, the file gets its full entry, and its
-    /// revision as its tag.
+    /// Lists like [`Detail::Tags`], but uses any file metadata that the store's listing includes. Such a file gets its
+    /// full entry, and a tag that includes its modification time.
     pub(crate) async fn list_described(&self, found: mpsc::Sender<Found>) -> Result<(), TransferError> {
         let may_list_metadata = self.dialect.s3_api.as_ref().is_some_and(|api| api.may_list_metadata);
         let may_be_minio = may_list_metadata && !listing::shows_restores(&self.client);
@@ -74,7 +74,7 @@ impl Objects {
         Ok(Some(page.objects))
     }
 
-    /// Whether the prefix has no objects other than probes.
+    /// Whether the prefix has no objects other than Fluvial's hidden ones, such as those that test write access.
     pub(super) async fn is_empty(&self) -> Result<bool, TransferError> {
         let mut cursor = Some(String::new());
         while let Some(page) = self.next_page(&mut cursor, SHORT_PAGE).await? {
@@ -85,7 +85,8 @@ impl Objects {
         Ok(true)
     }
 
-    /// Succeeds if the tree exists although it has no objects.
+    /// For a prefix without objects: fails with `NotFound` unless it is a whole bucket, an existing directory or a
+    /// single object.
     pub(super) async fn require_top(&self, op: &'static str) -> Result<(), TransferError> {
         if self.client.prefix.is_empty()
             || self.service.has_top_directory().await?
@@ -96,7 +97,8 @@ impl Objects {
         Err(self.client.not_found(op, ""))
     }
 
-    /// The name of the only file, if the location is an object.
+    /// If the location names a single object instead of a prefix, returns the name under which it is listed. A positive
+    /// result is cached.
     pub(crate) async fn single_object(&self) -> Result<Option<RelativePath>, TransferError> {
         let key = self.client.prefix.trim_end_matches('/');
         let name = key.rsplit('/').next().and_then(|name| RelativePath::parse(name).ok());
@@ -125,7 +127,8 @@ impl Objects {
         Ok(if is_own_name && self.single_object().await?.is_some() { location_key.to_owned() } else { self.key(path) })
     }
 
-    /// Lists the paths that begin with one of `prefixes`. Returns whether there are any.
+    /// Sends the entries whose paths begin with one of `prefixes` to `found`. Returns whether the store listed any
+    /// object that is not hidden.
     pub(super) async fn list_keys(
         &self,
         prefixes: &[&str],
@@ -145,15 +148,15 @@ impl Objects {
             };
             stream::iter(prefixes).map(list).buffer_unordered(CONCURRENT_PREFIXES).try_collect::<()>().await
         };
-        let any = AtomicBool::new(false);
+        let saw_object = AtomicBool::new(false);
         let entry_of = |object: Object| {
-            if !any.load(Ordering::Relaxed) {
-                any.store(!is_hidden(&object.key), Ordering::Relaxed);
+            if !saw_object.load(Ordering::Relaxed) {
+                saw_object.store(!is_hidden(&object.key), Ordering::Relaxed);
             }
             self.entries_of(object, wanted)
         };
         futures::try_join!(list, forward(receiver, entry_of, found))?;
-        Ok(any.into_inner())
+        Ok(saw_object.into_inner())
     }
 
     /// Lists the whole tree, or the one object that the location names. Fails with `NotFound` if there is neither.
@@ -188,6 +191,8 @@ impl Objects {
         if is_hidden(below) {
             return Ok(None);
         }
+
+        // A key that is not a valid path, or that has forbidden white space at an end, is reported and skipped.
         let path = RelativePath::parse(name).map_err(|error| error.to_string());
         let refusal = if self.dialect.has_padded_keys { None } else { padded(&object.key) };
         let path = match refusal.map_or(path, |why| Err(why.to_owned())) {
@@ -200,6 +205,8 @@ impl Objects {
                 return Ok(None);
             }
         };
+
+        // A directory marker becomes a directory entry.
         if object.is_directory || below.ends_with('/') {
             if below.ends_with('/') && object.size > 0 && !self.has_raw_keys() && self.selector.selects_key(below) {
                 self.skipped.record(below, "its key ends in `/` but it holds data");
@@ -219,6 +226,7 @@ impl Objects {
         object: Object,
         wanted: Wanted,
     ) -> Result<Option<Found>, TransferError> {
+        // Record the object's storage class, its retrieval fee and whether it is archived.
         if let Some(class) = &object.listed_class {
             self.listed_classes.count(class);
         }
@@ -229,14 +237,17 @@ impl Objects {
         if let Some(class) = &archive {
             self.skipped.record_archived(&path, class);
         }
-        // Some servers list no ETags: their objects are inspected one by one.
+
+        // Request the metadata of the object if full detail is wanted, or if the server lists no ETags.
         if (wanted == Wanted::Only(Detail::Full) && !self.has_listed_metadata) || object.version.is_empty() {
             match self.stat(&path).await {
-                // The target of an archived link cannot be read.
+                // The target of an archived link cannot be read, so fall back to what the listing shows.
                 Err(TransferError::Refused { .. }) if archive.is_some() => {}
                 found => return if_present(found),
             }
         }
+
+        // Otherwise build the entry from the listing: from its user metadata if it has them, or else with defaults.
         if wanted == Wanted::WhateverIsListed && object.is_described && object.is_file() && archive.is_none() {
             let tag = object.tag().revision(object.modified_ns);
             return Ok(Some(Found { path, entry: Entry::File(object.file()), tag }));
@@ -246,7 +257,8 @@ impl Objects {
         Ok(Some(Found { path, entry, tag: object.tag() }))
     }
 
-    /// Whether a request to delete this key reaches no other key.
+    /// Whether this key can be deleted safely. A store may resolve `.` or `..` in a key, and then delete another
+    /// object.
     pub(super) async fn can_delete(&self, key: &str) -> Result<bool, TransferError> {
         Ok(!has_dot_segment(key) || self.dialect.deletes_dot_segments || self.keeps_dot_segments().await?)
     }

@@ -22,7 +22,7 @@ use crate::backend::attributes::Attributes;
 use crate::backend::key_ranges::KeyRange;
 use crate::backend::types::{Detail, Found, Tag};
 
-/// What a write expects at its key.
+/// The state that a conditional write requires of the object at its key: any, absent, or one version.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Precondition<'a> {
     None,
@@ -53,14 +53,14 @@ pub struct Descendant {
 }
 
 impl Objects {
-    /// The backend, if it is S3.
+    /// Downcasts a backend to an object store that supports the calls of this module, which only S3 does.
     pub(crate) fn if_s3(backend: &dyn Reader) -> Option<&Self> {
         backend.downcast_ref::<Self>().filter(|objects| objects.dialect.has_live_calls)
     }
 
-    /// The first `count` keys and common prefixes, or all if there are fewer. A store may spend whole pages on delete
-    /// markers.
-    async fn first(&self, prefix: &str, delimiter: &str, count: usize) -> Result<Vec<Object>, TransferError> {
+    /// Lists keys and common prefixes until at least `count` are found or the listing ends. Even a small count may take
+    /// several pages, because a store may fill pages with delete markers.
+    async fn first_keys(&self, prefix: &str, delimiter: &str, count: usize) -> Result<Vec<Object>, TransferError> {
         let mut range = KeyRange::all(prefix);
         let mut objects = Vec::new();
         loop {
@@ -73,8 +73,8 @@ impl Objects {
         }
     }
 
-    /// Lists one directory with types, sizes and version tokens. Mode and mtime are omitted for objects too large to be
-    /// symlinks.
+    /// Lists the direct entries of a directory, with their types, sizes and tags. Only objects small enough to be
+    /// symlinks are looked up; larger ones get the default mode and time 0.
     ///
     /// # Errors
     /// [`TransferError::NotFound`] if the directory does not exist.
@@ -82,7 +82,7 @@ impl Objects {
         let prefix = self.marker(directory);
         let mut found = Vec::new();
         let mut to_stat = Vec::new();
-        let objects = self.first(&prefix, "/", usize::MAX).await?;
+        let objects = self.first_keys(&prefix, "/", usize::MAX).await?;
         if objects.is_empty() && !directory.is_root() {
             return Err(self.client.not_found("list", directory.as_str()));
         }
@@ -105,6 +105,7 @@ impl Objects {
                 });
             }
         }
+        // Only an object's metadata shows whether it is a link, so look up the small objects concurrently.
         let stat = |path: RelativePath| async move {
             match self.stat(&path).await {
                 Ok(found) => Ok(Some(found)),
@@ -128,7 +129,7 @@ impl Objects {
     ) -> Result<Option<Vec<Descendant>>, TransferError> {
         let prefix = self.marker(directory);
         // Ask for two more: one for the directory's own marker, and one to notice that there are too many.
-        let mut objects = self.first(&prefix, "", most + 2).await?;
+        let mut objects = self.first_keys(&prefix, "", most + 2).await?;
         objects.retain(|object| object.key != prefix);
         let descendant = |object: &Object| {
             let inside = object.key.strip_prefix(&prefix)?;
@@ -139,8 +140,8 @@ impl Objects {
         Ok(if objects.len() > most { None } else { objects.iter().map(descendant).collect() })
     }
 
-    /// A page of the entries directly below the root, as [`Detail::Tags`] shows them, and the token of
-    /// the next page. The tokens before the first page and after the last are empty.
+    /// Lists one page of the entries directly below the root, with [`Detail::Tags`], and returns the token of the next
+    /// page. Pass an empty token to start; an empty result token means the end.
     pub(crate) async fn top_entries(&self, token: String) -> Result<(Vec<Found>, String), TransferError> {
         let range = KeyRange { token, ..KeyRange::all(&self.client.prefix) };
         let page = listing::page(&self.client, &range, "/", self.dialect.page).await?;
@@ -160,17 +161,17 @@ impl Objects {
         let found = self.stat(path).await;
         if matches!(found, Err(TransferError::Denied { .. })) {
             let key = self.key(path);
-            if self.first(&key, "", 1).await.is_ok_and(|first| first.iter().all(|object| object.key != key)) {
+            if self.first_keys(&key, "", 1).await.is_ok_and(|first| first.iter().all(|object| object.key != key)) {
                 return Err(self.client.not_found("stat", path.as_str()));
             }
         }
         found
     }
 
-    /// Returns whether a directory exists and whether it is empty.
+    /// Returns whether a directory has a marker object and whether it is empty, or `None` if it does not exist.
     pub async fn directory(&self, directory: &RelativePath) -> Result<Option<Level>, TransferError> {
         let prefix = self.marker(directory);
-        let keys = self.first(&prefix, "/", 2).await?;
+        let keys = self.first_keys(&prefix, "/", 2).await?;
         let marked = keys.iter().any(|object| object.key == prefix);
         let entries = keys.len() - usize::from(marked);
         let exists = directory.is_root() || marked || entries > 0;
@@ -224,18 +225,21 @@ impl Objects {
         match written {
             // AWS answers 409 to the loser of two writes at once, and 404 if the object was deleted.
             Err(TransferError::Server { status: 409, .. } | TransferError::NotFound { .. }) => Err(self.changed(path)),
+            // The store does not support conditional writes.
             Err(TransferError::Server { status: 400 | 501, .. }) => plain.send().await.map(drop),
             written => written,
         }
     }
 
-    /// Sends a write on the condition that the object still has `tag`. Ceph and similar stores refuse a quoted ETag in
-    /// the condition, and some stores refuse any ETag. A refusal therefore counts as a lost race only if the object has
-    /// really changed.
+    /// Sends a write on the condition that the object still has `tag`. If the store refuses the condition although the
+    /// object is unchanged, tries an unquoted ETag, and then no condition.
+    ///
+    /// Ceph and similar stores refuse a quoted ETag in the condition, and some stores refuse any ETag.
     async fn replace(&self, write: &Request<'_>, path: &RelativePath, tag: &Tag) -> Result<(), TransferError> {
         let etag = self.version_in(path, tag)?.0;
         let refuses_quotes = &self.client.refuses_quoted_etags;
         let spellings = [format!("\"{etag}\""), etag.to_owned()];
+        // Skip the quoted spelling if the store has refused it before.
         for spelling in &spellings[usize::from(refuses_quotes.load(Ordering::Relaxed))..] {
             match write.clone().header("if-match", spelling).send().await {
                 Err(TransferError::Changed { .. }) if self.object(path).await?.tag() == *tag => {}

@@ -35,8 +35,8 @@ impl Locks {
         self.retention.as_ref().filter(|retention| retention.until > now)
     }
 
-    /// The locks to set on a copy that has the locks `present`, so that it is protected at least as these locks demand.
-    /// A version has only one retention, so two are merged into the stricter mode and the later date.
+    /// Returns the locks to add to a copy that has the locks `present`, so that it is protected at least as well as by
+    /// `self`. Two retentions merge into the stricter mode and the later date.
     pub(crate) fn missing_in(&self, present: &Self, now: Timestamp) -> Self {
         let retention = match (self.retention_at(now), present.retention_at(now)) {
             (Some(wanted), Some(current)) => {
@@ -118,7 +118,8 @@ impl Objects {
         Ok(self.version(&format!("{}{}", self.client.prefix, old.name), &old.id).await?.locks)
     }
 
-    /// The version with this id, or the current one if the id is empty.
+    /// Fetches the tag, storage class and locks of the version `id` of an object, or of the current version if `id` is
+    /// empty.
     async fn version(&self, key: &str, id: &str) -> Result<Version, TransferError> {
         let request = self.client.request("read the locks of", Method::HEAD, key).query("versionId", id).encrypted();
         let reply = match request.read().await {

@@ -78,7 +78,7 @@ pub(super) async fn exists(client: &Client, key: &str, upload: &str) -> Result<b
     }
 }
 
-/// The request for a part, counted from 0.
+/// Builds the request that uploads a part. `number` counts from 0, whereas the store counts from 1.
 pub(super) fn part<'a>(client: &'a Client, key: &'a str, upload: &str, number: u64) -> Request<'a> {
     let request = client.request("write", Method::PUT, key).encrypted();
     request.query("partNumber", &(number + 1).to_string()).query("uploadId", upload)
@@ -121,7 +121,8 @@ pub(super) async fn complete(
     request.working(COMPLETE_LIMIT).send().await
 }
 
-/// Aborts the upload with this id or, if the id is a placeholder, the unrecorded uploads that it stands for.
+/// Aborts the upload with this id. If the real id was never recorded, `upload` is a placeholder, and the key's uploads
+/// are searched for instead.
 pub(super) async fn abort(client: &Client, key: &str, upload: &str) -> Result<(), TransferError> {
     match upload {
         UNRECORDED_UPLOAD | UNRECORDED_COPY => abort_unrecorded(client, key, upload, None).await,
@@ -140,8 +141,10 @@ async fn abort_upload(client: &Client, key: &str, upload: &str) -> Result<(), Tr
     }
 }
 
-/// Aborts the uploads of `key` that a placeholder stands for, except the upload `keep`. If the store or a policy does
-/// not allow searching for uploads, that is not an error.
+/// Searches for uploads of `key` whose ids were not recorded, and aborts them, except for `keep`. If the search is not
+/// allowed, it only logs a warning.
+///
+/// For the placeholder `UNRECORDED_COPY`, all uploads are aborted. Otherwise only those without parts are.
 async fn abort_unrecorded(
     client: &Client,
     key: &str,

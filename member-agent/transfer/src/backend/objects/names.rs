@@ -3,8 +3,10 @@
 /// The longest key of OSS, in bytes.
 const MAX_KEY: usize = 1023;
 
-/// OSS and GCS limit a key's length, and either list keys as XML or forbid line breaks. Allows for a directory's
+/// Returns why OSS or GCS cannot store a key, or `None` if they can. The length limit leaves one byte for a directory's
 /// trailing slash.
+///
+/// Control characters are refused because these stores either list keys as XML or forbid line breaks.
 pub(super) fn refused_by_oss_and_gcs(key: &str) -> Option<&'static str> {
     if key.len() >= MAX_KEY {
         return Some("with its prefix it is longer than the 1,022 bytes that this kind of store allows for a name");
@@ -18,7 +20,8 @@ pub(super) fn refused_by_oss_and_gcs(key: &str) -> Option<&'static str> {
     padded(key)
 }
 
-/// Azure treats `\` as `/` and strips trailing dots from names.
+/// Returns why Azure cannot store a key unchanged, or `None` if it can. Azure treats `\` as `/` and strips trailing
+/// dots from names.
 pub(super) fn refused_by_azure(key: &str) -> Option<&'static str> {
     if key.encode_utf16().count() > 1024 {
         return Some("with its prefix it is longer than the 1,024 characters that Azure allows for a name");
@@ -29,8 +32,8 @@ pub(super) fn refused_by_azure(key: &str) -> Option<&'static str> {
     padded(key)
 }
 
-/// Refuses keys that begin or end with white space. Agents of earlier releases cannot read them, so they are neither
-/// written nor listed.
+/// Returns a refusal if a key begins or ends with white space. Agents of earlier releases cannot read such keys, so
+/// they are neither written nor listed.
 pub(super) fn padded(key: &str) -> Option<&'static str> {
     (key.trim() != key).then_some("a name that begins or ends with white space is not allowed in this kind of store")
 }

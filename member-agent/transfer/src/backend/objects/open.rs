@@ -40,7 +40,8 @@ impl Objects {
         Self::new(location, client(location, rest, "s3://bucket/prefix", &dialects::S3)?, S3::new)
     }
 
-    /// As a source: if nothing is below the prefix and an object has its name, the tree is that one file.
+    /// Lets a source name a single object: if nothing is below the prefix but an object has that name, the source is
+    /// that one file.
     pub(crate) fn or_single_object(self) -> Self {
         Self { single: Some(AtomicBool::new(false)), ..self }
     }
@@ -94,11 +95,11 @@ impl Objects {
 }
 
 impl Location {
-    /// The plain options that the variables and files of the location's command select, such as `endpoint`, `region` and
-    /// `account_name`. A location that has these options stays with its server, whatever the files say later.
+    /// Resolves options such as `endpoint`, `region` and `account_name` from the variables and configuration files of
+    /// the user's command. Options that the location has already are left out.
     ///
-    /// The files are read now, and backends that are opened afterwards obtain new credentials. Options that the location
-    /// already has are left out.
+    /// Storing the result in the location pins it to its server, even if the files change later. The files are read
+    /// now, and backends that are opened afterwards obtain new credentials.
     pub async fn settings(&self) -> Result<BTreeMap<String, String>, TransferError> {
         let (scheme, rest) = self.split()?;
         let Some(store) = backends::store(scheme) else { return Ok(BTreeMap::new()) };
@@ -137,8 +138,8 @@ fn is_virtual(location: &Location, addressing: Addressing, endpoint: &str, bucke
     }
 }
 
-/// The location with the options that the host of an ABFS URI implies. Requests go to the account's Blob endpoint, which
-/// serves the same data.
+/// Returns the location with the `account_name` and `endpoint` that `host`, from an ABFS URI, implies. Requests go to
+/// the Blob endpoint of the account, which serves the same data.
 fn with_account(location: &Location, host: &str) -> Result<Location, TransferError> {
     let (account, domain) = host.split_once('.').unwrap_or((host, ""));
     let domain = domain.strip_prefix("dfs.").or_else(|| domain.strip_prefix("blob.")).unwrap_or_default();
@@ -160,7 +161,8 @@ fn with_account(location: &Location, host: &str) -> Result<Location, TransferErr
     Ok(location)
 }
 
-/// The client for `BUCKET/PREFIX`. `example` appears in error messages.
+/// Validates `rest`, which is `BUCKET/PREFIX`, and builds the client for it. `example` is the form of a valid URI, for
+/// error messages.
 fn client(
     location: &Location,
     rest: &str,
@@ -179,8 +181,8 @@ fn client(
     if !dialect.has_padded_keys && prefix.trim_start() != prefix {
         return Err(location.bad("the prefix must not begin with white space"));
     }
-    // A command's variables are used only with the option `credentials`. Only then may they add protected paths,
-    // because no grant covers them otherwise.
+    // Protect the credential files that the command's variables name, but only with the option `credentials`. The hub
+    // checks who may use that option; without it, any user could make paths unusable.
     if location.options.contains_key("credentials") {
         location.command_environment()?.iter().for_each(protected::add_identity);
     }

@@ -30,7 +30,7 @@ pub(super) struct Options {
     /// The headers with the customer's key for the source of a server-side copy.
     pub(super) source_key: Vec<Header>,
     pub(super) storage_class: Option<String>,
-    /// Whether the class is one of an object's attributes. There is no `storage_class` then.
+    /// Whether each object keeps the storage class of its source. `storage_class` is then `None`.
     pub(super) keeps_classes: bool,
     /// The project of Google Cloud that pays for the requests.
     pub(super) user_project: Option<String>,
@@ -39,12 +39,14 @@ pub(super) struct Options {
 impl Options {
     /// Reads a location's options for billing, storage class, encryption and ACL, and converts them to headers.
     pub(super) fn of(location: &Location, dialect: &Dialect, endpoint: &str) -> Result<Self, TransferError> {
-        let word = |option: &str| match location.option(option) {
+        let header_value = |option: &str| match location.option(option) {
             Some(value) if value.is_empty() || !value.bytes().all(|byte| byte.is_ascii_graphic()) => {
                 Err(location.bad(format!("option `{option}` must be printable ASCII without spaces")))
             }
             value => Ok(value.map(str::to_owned)),
         };
+
+        // Collect the headers for every request: the API version, and who pays.
         let user_project = location.option("user_project").map(str::to_owned);
         let always = [
             ("x-amz-request-payer", location.flag("enable_request_payer")?.then(|| "requester".to_owned())),
@@ -53,17 +55,22 @@ impl Options {
         let version = dialect.api_version.map(|(name, value)| (name, Some(value.to_owned())));
         let always =
             version.into_iter().chain(always).filter_map(|(name, value)| Some((name.into(), value?))).collect();
-        let mut options = Self { always, user_project, storage_class: word("storage_class")?, ..Self::default() };
+
+        // Read the storage class. On S3, one special value means that objects keep the class of their source.
+        let mut options =
+            Self { always, user_project, storage_class: header_value("storage_class")?, ..Self::default() };
         options.keeps_classes =
             options.storage_class.take_if(|class| class == CLASS_OF_SOURCE && std::ptr::eq(dialect, &S3)).is_some();
+
+        // Collect the headers for encryption and for the ACL of new objects.
         for option in ENCRYPTION {
             let name = format!("x-amz-{}", option.replace('_', "-"));
-            options.creating.extend(word(option)?.map(|value| (name.into(), value)));
+            options.creating.extend(header_value(option)?.map(|value| (name.into(), value)));
         }
         if let Some(key) = location.option("sse_customer_key") {
             options.add_key(key.trim(), dialect, endpoint).map_err(|why| location.bad(why))?;
         }
-        options.creating.extend(word("acl")?.map(|value| ("x-amz-acl".into(), value)));
+        options.creating.extend(header_value("acl")?.map(|value| ("x-amz-acl".into(), value)));
         Ok(options)
     }
 

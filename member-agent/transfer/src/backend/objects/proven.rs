@@ -42,7 +42,7 @@ use crate::backend::types::{Tag, if_possible, is_md5_tag};
 
 /// After this many copies in a row that the store has refused or not proven, no more are tried.
 const MAX_FAILURES: u32 = 16;
-/// How much of an object a check reads at a time.
+/// How many bytes of an object are read at a time to compare it with its checksum.
 const STEP: u64 = 4 << 20;
 
 /// The checksum that a store keeps of a whole object.
@@ -98,7 +98,8 @@ impl Objects {
             && self.failed_copies.load(Ordering::Relaxed) < MAX_FAILURES
     }
 
-    /// The version `listed` of a file, with its checksum; `None` if the store has none, or has another version by now.
+    /// Looks up the version `listed` of a file, with a checksum that can verify a server-side copy. Returns `None` if
+    /// it has no such checksum, is archived, or has changed.
     pub(crate) async fn provable(&self, path: &RelativePath, listed: &Tag) -> Result<Option<Provable>, TransferError> {
         let key = self.key_to_read(path).await?;
         let (object, part_size) = tokio::join!(self.service.stat_with_crc(&key), self.part_size(&key, listed));
@@ -108,8 +109,8 @@ impl Objects {
         Ok(Some(Provable { attributes: self.client.attributes_of(&object).await?, object, checksum }))
     }
 
-    /// The size of the parts in which an S3 object was uploaded. It is the size of the first part, if that is
-    /// consistent with the number of parts.
+    /// Returns the size of the parts in which an S3 object was uploaded, or `None` if that is unknown. It is the size
+    /// of the first part, if that agrees with the number of parts in the ETag.
     async fn part_size(&self, key: &str, listed: &Tag) -> Result<Option<u64>, TransferError> {
         if !self.dialect.has_md5_etags() {
             return Ok(None);
@@ -138,11 +139,12 @@ impl Objects {
         let stored = &self.client.stored(file, &source.attributes);
         let copying = Copying { client: &self.client, from: &from.client, source: &source.object, key };
         let is_small = self.dialect.s3_api.as_ref().is_some_and(|api| source.object.size <= api.max_copy_bytes);
+
         // `Ok(None)` means that no copy has been made yet, so that the next method is tried.
         let mut copied = Ok(None);
-        // Such an ETag depends on the size of the parts, so only a copy in the same parts can reproduce it.
+        // The ETag of a multipart upload depends on the size of the parts, so first try a copy in the source's parts.
         if let Checksum::Md5OfParts(size) = source.checksum {
-            // A CRC is the second choice, because not every store computes one for a copy.
+            // Skip this attempt only if CRCs have worked before, because not every store computes one for a copy.
             let has_crc = source.object.crc.is_some();
             if !(has_crc && self.prefers_crc.load(Ordering::Relaxed)) {
                 if self.failed_part_copies.load(Ordering::Relaxed) >= MAX_FAILURES {
@@ -159,6 +161,8 @@ impl Objects {
                 return Ok(None);
             }
         }
+
+        // If there is no copy yet, make one in a single request, or in parts of any size if the object is large.
         let is_second_choice = matches!((source.checksum, &copied), (Checksum::Md5OfParts(_), Ok(None)));
         let copied = match copied {
             Ok(None) if is_small => Box::pin(copying.at_once(stored)).await.map(Some),
@@ -181,6 +185,8 @@ impl Objects {
         if is_second_choice {
             self.prefers_crc.store(copy.is_some(), Ordering::Relaxed);
         }
+
+        // Count consecutive failures, so that a store which verifies no copies is eventually not asked for more.
         if copy.is_some() {
             self.failed_copies.store(0, Ordering::Relaxed);
         } else if self.failed_copies.fetch_add(1, Ordering::Relaxed) + 1 == MAX_FAILURES {
@@ -192,7 +198,8 @@ impl Objects {
         Ok(copy.map(|copy| tag(&copy.version, source.object.size)))
     }
 
-    /// Whether the tags `listed` and `recorded` are different MD5s of a whole object, which proves other contents.
+    /// Whether the tags `listed` and `recorded` are both MD5s of a whole object and differ, which proves that the
+    /// contents differ.
     pub(crate) async fn has_other_md5(
         &self,
         path: &RelativePath,
@@ -217,6 +224,7 @@ impl Objects {
         let part_size = if let Checksum::Md5OfParts(size) = checksum { size } else { object.size.max(1) };
         let mut crc = self.dialect.crc.map(|crc| Box::new(CrcDigest::new(crc)));
         let mut sums = Vec::new();
+        // Hash each uploaded part separately, as the ETag does. An empty object counts as one part.
         for start in (0..object.size.max(1)).step_by(part_size as usize) {
             let end = object.size.min(start + part_size);
             let mut md5 = Md5::new();

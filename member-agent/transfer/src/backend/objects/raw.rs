@@ -28,8 +28,10 @@ use crate::backend::types::{Found, PROBE, is_hidden};
 const VALIDITY: Duration = Duration::from_hours(1);
 
 impl Objects {
-    /// Makes this backend list raw keys from now on, and translate their escaped paths back into keys. Backends without
-    /// this call take every path literally, so a path that a user gives cannot reach a raw key.
+    /// Makes this backend list raw keys, which no ordinary path can represent, under escaped paths, and decode such
+    /// paths.
+    ///
+    /// Without this call every path is taken literally, so a path that a user gives cannot reach a raw key.
     pub(crate) fn allow_raw_keys(&self) {
         self.raw_keys.are_allowed.store(true, Ordering::Relaxed);
     }
@@ -38,17 +40,20 @@ impl Objects {
         self.raw_keys.are_allowed.load(Ordering::Relaxed)
     }
 
-    /// The raw key below the prefix that a path stands for.
+    /// Decodes an escaped path into its key below the prefix. Returns `None` for an ordinary path, or if raw keys are
+    /// not allowed.
     pub(super) fn raw_key(&self, path: &RelativePath) -> Option<String> {
         if self.has_raw_keys() { raw_keys::key_of(path) } else { None }
     }
 
-    /// The entries of a listed object: the one in the tree, and its raw key. A marker has both.
+    /// Returns up to two entries for a listed object: the one at its ordinary path, and the one at the escaped path of
+    /// a raw key. A directory marker has both if raw keys are allowed.
     pub(super) async fn entries_of(&self, object: Object, wanted: Wanted) -> Result<[Option<Found>; 2], TransferError> {
         let Some(path) = self.raw_path(&object) else { return Ok([self.listed(object, wanted).await?, None]) };
         let below = self.client.below(&object.key);
         let name =
             if self.dialect.has_directory_modes { below.strip_suffix('/') } else { Some(below.trim_end_matches('/')) };
+        // If the key is a marker for a valid path, list that directory too.
         let mut directory = None;
         if name.and_then(raw_keys::in_tree).is_some() {
             let Object { key, version, modified_ns, .. } = &object;
@@ -61,8 +66,10 @@ impl Objects {
         Ok([directory, self.listed_file(path, Object { archive, ..object }, wanted).await?])
     }
 
-    /// The escaped path of an object whose key is not a valid path in the tree. An object `a` beside `a/b` is a raw key
-    /// too, but is not recognized here, because that takes the whole listing.
+    /// Returns the escaped path of a selected object whose key is not a valid file path, if raw keys are allowed.
+    ///
+    /// An object `a` beside `a/b` needs an escaped path too, but only the whole listing shows that, so it is not
+    /// recognized here.
     fn raw_path(&self, object: &Object) -> Option<RelativePath> {
         let below = self.client.below(&object.key);
         let is_raw = self.has_raw_keys()
@@ -75,8 +82,8 @@ impl Objects {
         if is_raw { raw_keys::path_of(below) } else { None }
     }
 
-    /// What this store would do with a raw key of this size. Unless `may_probe` is set, nothing is written, and a shape
-    /// that has not been tried counts as kept.
+    /// Returns whether this store would preserve the unusual key that `path` encodes, for an object of `size` bytes.
+    /// With `may_probe`, it writes test objects; otherwise untested keys count as kept.
     pub(crate) async fn support_of(
         &self,
         path: &RelativePath,
@@ -124,10 +131,11 @@ impl Objects {
         Ok(self.support_of_shape(Shape::Dots, true).await? == Support::Kept)
     }
 
-    /// What the store does with keys of this shape, from a recent probe or else a new one. Without `may_probe`, an
-    /// untested shape counts as kept.
+    /// Returns how the store treats keys of this shape, from a recent test or else a new one. Without `may_probe`, no
+    /// test is run, and an untested shape counts as kept.
     async fn support_of_shape(&self, shape: Shape, may_probe: bool) -> Result<Support, TransferError> {
-        // AWS keeps every key. Whether dots reach it also depends on the proxies on the way.
+        // AWS itself, which `shows_restores` identifies, keeps every key. Keys with `.` or `..` are still tested,
+        // because a proxy may change them.
         if shape != Shape::Dots && self.dialect.s3_api.is_some() && shows_restores(&self.client) {
             return Ok(Support::Kept);
         }
@@ -145,7 +153,8 @@ impl Objects {
         Ok(support)
     }
 
-    /// Writes the probes of a shape, looks whether the store lists them as they were written, and deletes them.
+    /// Tests how the store treats keys of this shape: writes test objects, checks that they are listed unchanged, and
+    /// deletes them.
     async fn probe_shape(&self, shape: Shape) -> Result<Support, TransferError> {
         let prefix = &self.client.prefix;
         let name = format!("{PROBE}{:016x}", shape as u64 + 1);
@@ -166,6 +175,8 @@ impl Objects {
             }
             deleted => deleted?,
         }
+
+        // Write the test objects, and list what the store has made of them.
         let data = if shape == Shape::Marker { Bytes::new() } else { Bytes::from_static(b"1") };
         let size = data.len() as u64;
         let payload = Payload::of(data, None);

@@ -9,7 +9,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::backend::attributes::Attributes;
 
-/// The fields that are used. The API writes 64-bit numbers as strings.
+/// An object as GCS's JSON API describes it, with only the fields that Fluvial uses. The API writes 64-bit numbers as
+/// strings.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub(super) struct Resource {
@@ -45,7 +46,7 @@ impl Resource {
     }
 }
 
-/// The resource of a new object.
+/// Builds the JSON that describes a new object to GCS: its metadata, storage class and content headers.
 pub(super) fn describing(attributes: &Attributes, class: Option<&str>) -> serde_json::Value {
     let mut resource = serde_json::json!({ "metadata": attributes.metadata });
     if let Some(class) = class {
@@ -70,6 +71,7 @@ impl ResourceCache {
     /// Adds resources to the cache. It blocks the thread.
     pub(super) fn keep(&self, resources: &[Resource]) -> rusqlite::Result<()> {
         let mut slot = self.0.locked();
+        // The database is opened on first use. The empty path makes SQLite create a temporary one.
         let connection = slot.take().map_or_else(|| Connection::open(""), Ok)?;
         let transaction = slot.insert(connection).transaction()?;
         transaction

@@ -33,8 +33,11 @@ impl Route {
         Some(Self { account, url, is_virtual })
     }
 
-    /// The route that an error from S3 asks for, if it differs from this one. A `Location` header is never followed:
-    /// the new host is the endpoint, the bucket's subdomain of it, or AWS's own host for a region.
+    /// Returns the route with the region or addressing style that S3's error reply asks for, or `None` if it asks for
+    /// no change.
+    ///
+    /// A `Location` header is never followed: the new host is the endpoint, the bucket's subdomain of it, or AWS's own
+    /// host for a region.
     pub(super) fn corrected(&self, bucket: &str, reply: &Reply) -> Option<Self> {
         let text = reply.text();
         let region = self.account.region.as_deref()?;
@@ -42,7 +45,8 @@ impl Route {
         if !self.is_virtual && element(&text, "Code").is_some_and(|code| PATH_STYLE.contains(&code)) {
             return Self::new(account, Addressing::ByS3Options, bucket, true).filter(|route| route.is_virtual);
         }
-        // R2 names no region. It may be behind a proxy or another host name, where only this answer reveals it.
+        // Cloudflare R2 rejects a region without naming the right one. Behind a proxy or another host name, only this
+        // error code shows that the store is R2.
         let of_r2 = || (element(&text, "Code") == Some(INVALID_REGION)).then_some(s3_endpoints::R2_REGION);
         let named = reply.header("x-amz-bucket-region").or_else(|| element(&text, "Region")).or_else(of_r2)?;
         // The region may become part of a host name, so it is checked.

@@ -28,8 +28,9 @@ use crate::backend::attributes::Attributes;
 use crate::backend::key_ranges::{self, KeyRange};
 use crate::backend::types::{if_possible, if_present};
 
-/// Intelligent-Tiering archives no object that is smaller or younger.
+/// The size of the smallest object that S3 Intelligent-Tiering can archive.
 const MIN_TIERED_BYTES: u64 = 128_000;
+/// The age below which S3 Intelligent-Tiering archives no object.
 const MIN_TIERED_AGE: SignedDuration = SignedDuration::from_hours(90 * 24);
 
 pub(super) struct S3 {
@@ -66,8 +67,8 @@ impl S3 {
         Ok(Object { may_have_tags: !has_tag_count, ..object(&self.client, key, &reply) })
     }
 
-    /// Counts how often `text` occurs in one of the bucket's configurations. A store that does not know the query may
-    /// answer with a listing instead, in which case this returns `None`.
+    /// Counts how often `text` occurs in the bucket configuration that `query` requests; 0 if it is not set. Returns
+    /// `None` if the request fails, or if the store answers with something else.
     async fn count_in(&self, query: &str, text: &str) -> Option<u64> {
         let reply = if_present(self.client.request("read settings", Method::GET, "").flag(query).send().await).ok()?;
         let Some(reply) = reply else { return Some(0) };
@@ -103,6 +104,7 @@ fn restore_request(archive: &str, tier: RestoreTier, days: u32) -> String {
         "ARCHIVE_ACCESS" | "DEEP_ARCHIVE_ACCESS" => glacier,
         _ => format!("<Days>{days}</Days>{glacier}"),
     };
+    // The names that end with `Archive` are classes of OSS, whose XML has no namespace.
     let namespace = if archive.ends_with("Archive") { "" } else { S3_NAMESPACE };
     format!("<RestoreRequest{namespace}>{fields}</RestoreRequest>")
 }
@@ -131,6 +133,7 @@ impl Service for S3 {
     /// within Intelligent-Tiering, and only AWS is known to show restores.
     async fn archive_of(&self, listed: &Object) -> Result<Option<String>, TransferError> {
         let class = listed.archive.clone().filter(|class| class != TIERING);
+        // Decide whether the listing is conclusive, so that no request is needed.
         let is_known = match class {
             _ if !self.client.dialect.s3_api().hides_restores => true,
             Some(_) => listing::shows_restores(&self.client),
@@ -150,7 +153,7 @@ impl Service for S3 {
 
     async fn settings(&self) -> BucketSettings {
         let (lock, sign) = self.client.dialect.s3_api().lock;
-        // The status is `Enabled` or `Suspended`, or absent if versioning was never on.
+        // `ed</Status>` matches both `Enabled` and `Suspended`. There is no status if versioning was never on.
         let (versioning, locks, lifecycle_rules) = futures::join!(
             self.count_in("versioning", "ed</Status>"),
             self.count_in(lock, sign),

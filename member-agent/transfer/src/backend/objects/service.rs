@@ -15,7 +15,7 @@ use crate::TransferError;
 use crate::backend::attributes::Attributes;
 use crate::backend::key_ranges::{self, KeyRange};
 
-/// Concurrent deletes.
+/// How many requests for single objects, such as deletes, run concurrently.
 pub(super) const CONCURRENCY: usize = 32;
 
 /// The requests of one kind of store. Keys include the prefix, and attributes include Fluvial's own metadata. The
@@ -24,10 +24,12 @@ pub(super) const CONCURRENCY: usize = 32;
 pub(super) trait Service: Send + Sync {
     fn client(&self) -> &Client;
 
-    /// A page of at most `most` objects. The range has a starting point only if the dialect allows one.
+    /// Lists one page of at most `most` objects. `range.after` may be set only if the store can start a listing at a
+    /// key.
     async fn list(&self, range: &KeyRange, most: usize) -> Result<Page, TransferError>;
 
-    /// What is directly in a directory, and the prefixes of its subdirectories; `None` if that takes more than a page.
+    /// Lists the objects directly in a directory, and the prefixes of its subdirectories. Returns `None` if they exceed
+    /// one page, or if the store does not implement this.
     async fn list_level(&self, _prefix: &str) -> Result<Option<(Vec<Object>, Vec<String>)>, TransferError> {
         Ok(None)
     }
@@ -80,7 +82,8 @@ pub(super) trait Service: Send + Sync {
         multipart::exists(self.client(), key, upload).await
     }
 
-    /// Writes a part, counted from 0. Its version is the name by which [`Service::complete`] refers to it.
+    /// Uploads a part, numbered from 0. The `version` in the result is the name by which [`Service::complete`] refers
+    /// to the part.
     async fn put_part(
         &self,
         key: &str,
@@ -111,7 +114,8 @@ pub(super) trait Service: Send + Sync {
         Ok(false)
     }
 
-    /// Removes the directories that remain of the prefix once everything that is listed has been deleted.
+    /// Removes the empty directories that a hierarchical namespace keeps below the prefix after all listed objects are
+    /// deleted.
     async fn remove_unlisted_directories(&self) -> Result<(), TransferError> {
         Ok(())
     }

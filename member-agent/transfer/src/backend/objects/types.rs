@@ -9,26 +9,27 @@ use crate::backend::key_ranges::{self, Keyed};
 use crate::backend::transport::exchange::Reply;
 use crate::backend::types::{DEFAULT_MODE, Detail, Tag};
 
-/// The kind of an object that holds the target of a link.
+/// The value of the kind metadata on an object that stands for a symbolic link. The object's contents are the link's
+/// target.
 pub(super) const SYMLINK: &str = "symlink";
 /// The metadata key that holds a file's modification time, in decimal seconds since the epoch.
 pub(super) const MTIME: &str = "mtime";
-/// Headers that some stores keep with an object. Others accept and drop them, so a copy reports them and does not send
-/// them.
+/// Headers that a copy reports as left out instead of sending them. Some stores keep them with an object, but others
+/// would silently drop them.
 const UNCOPIED_HEADERS: [&str; 2] = ["expires", "x-amz-website-redirect-location"];
 
 /// One version of an object, as far as a response describes it.
 #[derive(Default)]
 pub(super) struct Object {
     pub(super) key: String,
-    /// The ETag without quotes, or the generation.
+    /// The ETag without quotes or, on GCS, the generation number.
     pub(super) version: String,
     pub(super) size: u64,
     /// When the store wrote the object.
     pub(super) modified_ns: i64,
-    /// The value of [`Dialect::crc`].
+    /// The CRC of the contents, computed with the store's algorithm ([`Dialect::crc`]).
     pub(super) crc: Option<u64>,
-    /// A directory of a hierarchical namespace, whose key has no final slash.
+    /// Whether this is a directory of a hierarchical namespace, whose key has no final slash.
     pub(super) is_directory: bool,
     /// The archive class or tier from which the object must be restored; `None` if it is known to be readable.
     pub(super) archive: Option<String>,
@@ -45,11 +46,14 @@ pub(super) struct Object {
     /// Whether the object is encrypted with a KMS key or a customer's key, so that its ETag is not the MD5 of its
     /// contents.
     pub(super) has_opaque_etag: bool,
-    /// Whether a listing has given Fluvial's own metadata, or shown that there is none.
+    /// Whether `mtime`, `mode` and `kind` are known from a listing, so that `None` there means that the object has no
+    /// such metadata.
     pub(super) is_described: bool,
-    /// Fluvial's own metadata.
+    /// The unparsed metadata value in which Fluvial stores a file's modification time, in decimal seconds.
     pub(super) mtime: Option<String>,
+    /// The unparsed metadata value in which Fluvial stores the permission bits, in octal.
     pub(super) mode: Option<String>,
+    /// The metadata value that marks a special kind of object, such as a symbolic link.
     pub(super) kind: Option<String>,
     /// The object's attributes, without its tags.
     pub(super) attributes: Attributes,
@@ -89,7 +93,7 @@ impl Object {
         self
     }
 
-    /// Takes Fluvial's own metadata from a listing, in which `value_of` finds a value by its name.
+    /// Sets `mtime`, `mode` and `kind` from the user metadata in a listing. `value_of` looks up a value by its name.
     pub(super) fn describe(&mut self, dialect: &Dialect, value_of: impl Fn(&str) -> Option<String>) {
         self.mtime = value_of(MTIME);
         self.mode = value_of(dialect.mode);
@@ -127,7 +131,7 @@ pub(super) fn unquoted(etag: &str) -> String {
     etag.trim_matches('"').to_owned()
 }
 
-/// A time of RFC 3339 or RFC 2822 in nanoseconds; 0 for anything else.
+/// Parses an RFC 3339 or RFC 2822 time into nanoseconds since the epoch. Returns 0 for anything else.
 pub(super) fn nanoseconds(time: &str) -> i64 {
     let time = time.parse::<Timestamp>().or_else(|_| jiff::fmt::rfc2822::parse(time).map(|time| time.timestamp()));
     time.ok().and_then(|time| i64::try_from(time.as_nanosecond()).ok()).unwrap_or(0)
@@ -161,7 +165,7 @@ pub(super) fn has_retrieval_fee(class: &str) -> bool {
     )
 }
 
-/// Decimal seconds as nanoseconds; `None` for anything else.
+/// Parses decimal seconds, such as `-1.5`, into nanoseconds. Returns `None` for other text, and on overflow.
 pub(super) fn parse_seconds(text: &str) -> Option<i64> {
     let (negative, text) = text.strip_prefix('-').map_or((false, text), |rest| (true, rest));
     let (seconds, fraction) = text.split_once('.').unwrap_or((text, "0"));
@@ -181,7 +185,7 @@ pub(super) fn show_seconds(mtime_ns: i64) -> String {
     format!("{sign}{}.{:09}", distance / 1_000_000_000, distance % 1_000_000_000)
 }
 
-/// What a listing says of each object.
+/// How much detail a listing should return for each object.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Wanted {
     Only(Detail),

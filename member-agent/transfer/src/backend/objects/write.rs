@@ -16,8 +16,8 @@ use crate::backend::attributes::Attributes;
 use crate::backend::types::{PROBE, Written, if_possible, if_present};
 
 impl Objects {
-    /// Writes and deletes a probe object. It goes below the prefix, because a policy may allow nothing else, and
-    /// listings leave it out.
+    /// Writes and deletes a test object. It goes below the prefix, because a policy may allow nothing else. Listings
+    /// leave it out.
     pub(super) async fn write_probe(&self, payload: Payload) -> Result<(), TransferError> {
         let key = if payload.is_probe { self.wrong_sum_key() } else { self.probe_key() };
         self.service.put(&key, &Attributes::default(), &payload).await?;
@@ -33,8 +33,9 @@ impl Objects {
             Err(error) if error.is_transient() => return Err(error),
             _ => return self.write_probe(Payload::of("1".into(), None)).await,
         };
-        // An earlier probe that still exists shows the right to write. Do not write it again, because a bucket with a
-        // retention period may refuse to replace it.
+
+        // Deleting is refused. Report that, unless writing is refused too. A test object left by an earlier check
+        // proves the right to write, and a retention period may forbid replacing it.
         if self.service.stat_with_crc(&key).await.is_ok() {
             return Err(refusal);
         }
@@ -45,7 +46,8 @@ impl Objects {
         }
     }
 
-    /// Whether the store's checksums prove a write, so that nothing has to be read back.
+    /// Whether the store's checksums verify a write, so that nothing has to be read back. It finds out by writing and
+    /// deleting a test object of one byte.
     pub(super) async fn proves_writes(&self) -> Result<bool, TransferError> {
         let key = self.probe_key();
         let payload = self.payload("1".into()).await?;
@@ -61,13 +63,14 @@ impl Objects {
         }
     }
 
-    /// The key for valid probes. They all have one name, so that a store which keeps them keeps only one.
+    /// Returns the key for test objects with a correct checksum. It is always the same, so that a store which forbids
+    /// deletes keeps only one.
     fn probe_key(&self) -> String {
         format!("{}{PROBE}{:016x}", self.client.prefix, 0)
     }
 
-    /// The key for probes with a wrong checksum. It differs from the key of valid probes, because a store that has kept
-    /// one of those might refuse to replace it, and so never check the checksum.
+    /// Returns the key for test objects with a wrong checksum. It differs from `probe_key`, because a store might
+    /// refuse to replace an object there before it checks the checksum.
     fn wrong_sum_key(&self) -> String {
         format!("{}{PROBE}{:016x}", self.client.prefix, u64::MAX)
     }
@@ -113,13 +116,15 @@ impl Objects {
             let path = self.client.below(key).to_owned();
             return Err(TransferError::DigestMismatch { backend, path });
         }
+        // S3 may merely echo the CRC that it was sent, so a match counts only if the store rejects wrong ones.
         if self.dialect.negotiates_crc {
             return Ok(crcs.is_some() && self.rejects_wrong_sums().await?);
         }
         Ok(crcs.is_some() || (has_md5 && self.rejects_wrong_sums().await?))
     }
 
-    /// The outcome of writing `size` bytes with the CRC `expected`.
+    /// Returns the tag of a new object of `size` bytes, and whether the store has verified it, by the CRC `expected`
+    /// or, with `has_md5`, by an MD5. Looks the object up if `created` has no version.
     async fn written(
         &self,
         key: &str,
@@ -165,6 +170,7 @@ impl Objects {
         let part = if_present(self.service.put_part(key, upload, number, &payload).await)?;
         let Created { version: name, crc } = part.ok_or_else(|| self.client.lost_upload(key))?;
         let is_confirmed = self.is_verified(key, payload.crc.zip(crc), false).await?;
+        // The receipt has a CRC and a length, unless the store is an S3 that has refused CRCs.
         let sum =
             (!negotiates_crc || self.client.sends_crc()).then(|| (payload.crc.unwrap_or(0), payload.data.len() as u64));
         Ok(Receipt { name, sum, is_confirmed }.text(negotiates_crc))

@@ -22,7 +22,8 @@ use crate::backend::types::if_present;
 const CONCURRENT_PARTS: usize = 8;
 /// How many parts are copied at once if they are small, and so mostly wait for round trips.
 const MOST_CONCURRENT_PARTS: u64 = 32;
-/// The size of a copied part, unless the object needs larger ones or has too few.
+/// The usual size of a copied part. Smaller objects use smaller parts, to copy several at once; huge ones use larger
+/// parts, to stay within the limit on their number.
 const PART_BYTES: u64 = 256 << 20;
 
 /// The multipart upload of a server-side copy. No journal records it, so it is aborted when the copy is dropped.
@@ -122,13 +123,13 @@ impl Copying<'_> {
         copied.ok_or_else(|| self.client.lost_upload(self.key))
     }
 
-    /// Copies in one request, and returns what the response says of the copy.
+    /// Copies the object in one request, and returns the version and CRC that the response reports.
     pub async fn at_once(&self, attributes: &Attributes) -> Result<Created, TransferError> {
         Ok(created(self.client, &self.whole(Some(attributes)).await?))
     }
 
-    /// Copies in parts of the same size as the source's upload. The copy is completed only if the parts' MD5s produce
-    /// the source's ETag.
+    /// Copies in parts of `size` bytes, as in the source's upload. Returns `None`, without completing the copy, unless
+    /// the parts' MD5s produce the source's ETag.
     pub async fn in_same_parts(&self, attributes: &Attributes, size: u64) -> Result<Option<Created>, TransferError> {
         let makes_etag = |parts: &[Receipt]| {
             let sums: Option<Vec<_>> = parts.iter().map(|part| hex::decode(part.name.trim_matches('"')).ok()).collect();
@@ -156,10 +157,11 @@ impl Copying<'_> {
             Ok(parts) if are_right(&parts) => multipart::complete(self.client, self.key, &id, &parts).await.map(Some),
             other => other.map(|_| None),
         };
+        // Abort the upload unless it was completed. If the abort fails, the guard's `Drop` tries again.
         if matches!(copied, Ok(Some(_))) || multipart::abort(self.client, self.key, &id).await.is_ok() {
             upload.id = None;
         }
-        // The store has dropped either the upload or the source. The next attempt finds out which.
+        // `NotFound` means that either the upload or the source is gone. The next attempt finds out which.
         if_present(copied)?.ok_or_else(|| self.client.lost_upload(self.key))
     }
 

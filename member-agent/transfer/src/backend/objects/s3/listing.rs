@@ -17,13 +17,13 @@ use crate::backend::objects::types::{
     Object, Page, has_retrieval_fee, is_archive, nanoseconds, parse_seconds, unquoted,
 };
 
-/// A character that XML cannot carry. It marks a token as a marker of ListObjects version 1, and separates the two
-/// markers of a listing of versions.
+/// A separator for page tokens that no key in XML can contain. It prefixes a token of ListObjects version 1, and
+/// separates the key from the version id in a token for old versions.
 const MARKER: char = '\0';
 const OPTIONAL_ATTRIBUTES: &str = "x-amz-optional-object-attributes";
 
-/// Whether the store is AWS itself, whose listings show restores on request. That spares a HEAD for each archived
-/// object.
+/// Whether the store is AWS itself, whose listings can include the restore state of objects. That saves a HEAD request
+/// for each archived object.
 pub(in crate::backend::objects) fn shows_restores(client: &Client) -> bool {
     let host = client.route.account.endpoint.trim_end_matches('/');
     client.dialect.s3_api().hides_restores && host.trim_end_matches(".cn").ends_with(".amazonaws.com")
@@ -50,6 +50,7 @@ fn parse(xml: &str, root: &str) -> Option<Listing> {
     let mut is_restored = false;
     let mut is_encoded = false;
     loop {
+        // Advance to the next start tag, and finish the current object on the way if its element ends.
         let start = match reader.read_event().ok()? {
             Event::Start(start) => start,
             Event::End(end) if end.local_name().into_inner() == root => break,
@@ -69,6 +70,8 @@ fn parse(xml: &str, root: &str) -> Option<Listing> {
             Event::Eof => return None,
             _ => continue,
         };
+
+        // The elements that contain fields are entered. Any other element is a field, and is read as a whole.
         let name = start.local_name().into_inner();
         if name == root || matches!(name, "Contents" | "CommonPrefixes" | "Version") {
             object.is_directory = name == "CommonPrefixes";
@@ -82,6 +85,8 @@ fn parse(xml: &str, root: &str) -> Option<Listing> {
             describe(&mut object, raw);
             continue;
         }
+
+        // Decode the field's text, and store it in the current object or in the listing.
         let literal = raw.strip_prefix("<![CDATA[").and_then(|rest| rest.strip_suffix("]]>"));
         let text = literal.map(Cow::Borrowed).or_else(|| unescape(raw).ok())?;
         if name == "StorageClass" && !text.eq_ignore_ascii_case(STANDARD) {
@@ -119,8 +124,8 @@ fn parse(xml: &str, root: &str) -> Option<Listing> {
     Some(listing)
 }
 
-/// Reads MinIO's `UserMetadata`, which has an element for each header. Objects with a customer's key are skipped,
-/// because only a request shows whether the key fits.
+/// Reads Fluvial's metadata from the `UserMetadata` element of a MinIO listing. An object that is encrypted with a
+/// customer's key is skipped, because only a request shows whether the key is right.
 fn describe(object: &mut Object, elements: &str) {
     let lowercase = elements.to_ascii_lowercase();
     if lowercase.contains("<x-amz-server-side-encryption-customer") {
@@ -156,6 +161,7 @@ pub(in crate::backend::objects) async fn page(
     // The request is repeated if its answer shows that the store lacks a feature. The client remembers that for later
     // pages.
     loop {
+        // Build the request: version 1 of ListObjects takes a marker, and version 2 a continuation token.
         let marker = if client.lists_by_markers.load(Ordering::Relaxed) { marker } else { None };
         let request = client.request("list", Method::GET, "");
         let request = match marker {
@@ -176,7 +182,7 @@ pub(in crate::backend::objects) async fn page(
         let asks_metadata = client.lists_metadata.load(Ordering::Relaxed);
         let request = if asks_metadata { request.flag("metadata=true") } else { request };
         let listing = match fetch(&request, "ListBucketResult").await {
-            // Most stores ignore a query that they do not know, and some refuse it.
+            // Some stores refuse the unknown query `metadata=true` instead of ignoring it, so repeat without it.
             Err(TransferError::Server { status: 200 | 400 | 405 | 501, .. }) if asks_metadata => {
                 client.lists_metadata.store(false, Ordering::Relaxed);
                 continue;
@@ -184,6 +190,8 @@ pub(in crate::backend::objects) async fn page(
             listing => listing?,
         };
         let no_token = || request.malformed("a truncated list and no token");
+
+        // Work out the token of the next page, which is empty after the last one.
         let next = match listing.is_truncated {
             Some(false) => String::new(),
             // S3 names the next marker only in listings with a delimiter. Otherwise the last key is the marker.
