@@ -71,8 +71,8 @@ pub trait Reader: Send + Sync + 'static {
     /// [`TransferError::NotFound`]. Returns `Ok` early if the receiver is dropped.
     async fn list(&self, detail: Detail, found: mpsc::Sender<Found>) -> Result<(), TransferError>;
 
-    /// Like [`Reader::list`] with [`Detail::Tags`], for the paths that begin with one of `prefixes`, of which none
-    /// begins with another. Returns `false` if only a full listing can show them.
+    /// Like [`Reader::list`] with [`Detail::Tags`], but only for paths that begin with one of `prefixes`. No prefix may
+    /// begin with another. Returns `false` if a full listing is needed instead.
     async fn list_prefixes(&self, prefixes: &[&str], found: mpsc::Sender<Found>) -> Result<bool, TransferError>;
 
     /// The files that listings have left out or found unreadable since the last call. A file that exists but cannot be
@@ -154,17 +154,19 @@ pub trait StorageBackend: Reader {
     /// another tool wrote the object, and in backends whose files have a real mode and time.
     async fn written_as(&self, path: &RelativePath) -> Result<Option<File>, TransferError>;
 
-    /// A message that says which of these attributes a write leaves out or renames, and which could not be read. Call
-    /// it after the write, because only the write shows whether the store refuses tags.
+    /// Returns a message about the attributes that a write leaves out or renames, or that could not be read.
+    ///
+    /// Call it after the write, because only the write shows whether the store refuses tags.
     fn dropped_attributes(&self, attributes: &Attributes) -> Option<String>;
 
-    /// Why this path cannot be written here. Makes no request.
+    /// Returns why this backend cannot store a file at this path, or `None` if it can. Makes no request.
     fn refuses_name(&self, path: &RelativePath) -> Option<String>;
 
     /// Multipart upload constraints: minimum part size and maximum count.
     fn part_limits(&self) -> PartLimits;
 
-    /// Writes a small file atomically (for a copy target, as of the commit).
+    /// Writes a small file atomically. In the target of a copy, atomicity is only guaranteed once the copy is
+    /// committed.
     async fn put(
         &self,
         path: &RelativePath,
@@ -176,8 +178,10 @@ pub trait StorageBackend: Reader {
     /// Whether [`Self::copy_server_side`] is expected to work from a backend. It makes no request; plans rely on it.
     fn copies_from(&self, from: &dyn Reader) -> bool;
 
-    /// Copies a file server-side from another backend in the same store, where it is listed at `below` with `tag` and
-    /// matches `file`, including its digest. Returns `None`, without writing, if that is not possible.
+    /// Copies a file of `from`, another backend in the same store, to `path` without downloading it. Returns `None`,
+    /// without writing, if that is not possible.
+    ///
+    /// The source file is at `below` in `from`, was listed with `tag`, and matches `file`, including its digest.
     async fn copy_server_side(
         &self,
         path: &RelativePath,
@@ -190,8 +194,10 @@ pub trait StorageBackend: Reader {
     /// Makes `path` a hard link to a file of `from`. Returns whether that was possible.
     async fn hard_link(&self, path: &RelativePath, from: &dyn Reader, file: &Found) -> Result<bool, TransferError>;
 
-    /// Gives `to` the contents of the version `tag` of `from` without a transfer, with this mode, time and attributes.
-    /// `from` may remain. Returns `None` if that is not possible, which includes that the version is gone.
+    /// Moves or copies the version `tag` of `from` to `to` inside the store, with the mode and time of `file` and with
+    /// `attributes`. `from` may remain.
+    ///
+    /// Returns `None` if that is not possible, for example because the version is gone.
     async fn rename(
         &self,
         from: &RelativePath,
@@ -280,7 +286,7 @@ pub trait StorageBackend: Reader {
     async fn commit(&self) -> Result<(), TransferError>;
 }
 
-/// [`Reader::read_listed`] in two calls, for files without attributes.
+/// Implements [`Reader::read_listed`] with a `stat` and a `read`, for backends whose files have no attributes.
 async fn read_if_listed(
     from: &dyn Reader,
     path: &RelativePath,
@@ -300,7 +306,7 @@ impl dyn Reader {
         self.as_any()?.downcast_ref::<T>()
     }
 
-    /// The detail that a listing has without a request for each file. With [`Detail::Tags`],
+    /// Returns how much detail this backend can list without a request for each file. With [`Detail::Tags`],
     /// [`Reader::read_listed`] returns the remaining metadata together with the data.
     pub fn source_detail(&self) -> Detail {
         if self.capabilities().has_directories() { Detail::Full } else { Detail::Tags }
@@ -316,7 +322,7 @@ impl dyn Reader {
         attributes
     }
 
-    /// Whether files have [`Attributes`] here.
+    /// Whether this backend stores [`Attributes`], such as content types. Only backends without real directories do.
     pub fn keeps_attributes(&self) -> bool {
         !self.capabilities().has_directories()
     }
@@ -332,12 +338,12 @@ impl dyn Reader {
 }
 
 impl dyn StorageBackend {
-    /// The detail needed for verification: only version tokens, if they identify everything written.
+    /// Returns the detail with which a target is listed to verify it. It is the same as for listing a source.
     pub fn verify_detail(&self) -> Detail {
         <dyn Reader>::source_detail(self)
     }
 
-    /// Whether files have [`Attributes`] here.
+    /// Whether this backend stores [`Attributes`], such as content types. Only backends without real directories do.
     pub fn keeps_attributes(&self) -> bool {
         <dyn Reader>::keeps_attributes(self)
     }

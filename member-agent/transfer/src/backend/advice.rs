@@ -37,7 +37,8 @@ pub(super) const NO_REPOSITORY: &str = "the repository was not found; a private 
     and a dataset is written hf://datasets/OWNER/NAME";
 pub(super) const TOKEN_SCOPE: &str = "check that the secret option `token` may read this repository";
 
-/// Finds the remedy that another agent sent as `text`. Returns the most general remedy for an unknown text.
+/// Returns the remedy constant that equals `text`, which another agent has sent. An unknown text yields the most
+/// general remedy.
 pub fn from_text(text: &str) -> &'static str {
     [
         ARCHIVED,

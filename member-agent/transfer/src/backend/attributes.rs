@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 const UNTYPED: &str = "application/octet-stream";
 /// The content type that S3 gives an object that was uploaded without one.
 const UNTYPED_IN_S3: &str = "binary/octet-stream";
-/// How the content types of compressed formats begin.
+/// The prefixes of the content types of compressed formats.
 const COMPRESSED_TYPES: [&str; 13] = [
     "application/gzip",
     "application/x-gzip",
@@ -31,13 +31,13 @@ const COMPRESSED_TYPES: [&str; 13] = [
     "audio/",
     "video/",
 ];
-/// Metadata that describes the entry itself: its time, mode and kind.
+/// The metadata keys that hold an object's modification time, mode and kind. They are not treated as user metadata.
 const OWN_KEYS: [&str; 6] = ["mtime", "fluvial-mode", "fluvial_mode", "fluvial-kind", "fluvial_kind", "hdi_isfolder"];
 /// How many bytes of a store's metadata limit are reserved for `OWN_KEYS`.
 const OWN_BYTES: usize = 64;
 /// The longest content header. S3 allows 8 KiB for all headers of a request.
 const MAX_HEADER_BYTES: usize = 2048;
-/// The limits on tags, which S3, Azure and OSS share.
+/// The most tags on one object. S3, Azure and OSS have the same limits on the number and lengths of tags.
 const MAX_TAGS: usize = 10;
 const MAX_TAG_KEY: usize = 128;
 const MAX_TAG_VALUE: usize = 256;
@@ -88,7 +88,8 @@ pub struct Attributes {
 }
 
 impl Attributes {
-    /// The message with which a backend that has directories reports that it drops these attributes.
+    /// Returns the warning that a copy into a file system loses these attributes, or `None` if there are none worth
+    /// mentioning.
     pub fn dropped_by_folders(&self) -> Option<String> {
         let mut significant = self.clone();
         // S3's default content type says nothing about the object, so dropping it is not worth a message.
@@ -116,7 +117,8 @@ impl Attributes {
         ]
     }
 
-    /// Collects the content headers, which `header` looks up by name, and the user's part of `metadata`.
+    /// Builds the attributes of an object. `header` looks up a content header by name. Fluvial's own keys are removed
+    /// from `metadata`.
     pub(super) fn collect(
         header: impl Fn(&str) -> Option<String>,
         metadata: impl Iterator<Item = (String, String)>,
@@ -130,7 +132,7 @@ impl Attributes {
         attributes
     }
 
-    /// Reads a response in which the names of user metadata begin with `prefix`.
+    /// Reads an object's attributes from response headers. The names of user metadata begin with `prefix` there.
     pub(super) fn from_headers(headers: &HeaderMap, prefix: &str) -> Self {
         let value = |name: &str| {
             let values = headers.get_all(name).iter().map(|value| String::from_utf8_lossy(value.as_bytes()));
@@ -163,7 +165,8 @@ impl Attributes {
         pairs.collect::<Vec<_>>().join("&")
     }
 
-    /// Takes the tags from a store's XML, or notes why the store did not give them.
+    /// Sets the tags from `response`, which is the store's XML or the reason why the request failed. A failure is
+    /// recorded in `unread`.
     pub(super) fn read_tags(&mut self, response: Result<&[u8], &str>) {
         let parse = |xml| quick_xml::de::from_reader::<_, Tagging>(xml).map_err(|_| "the response cannot be parsed");
         match response.and_then(parse) {
@@ -197,6 +200,7 @@ struct ObjectTag {
     value: String,
 }
 
+/// Whether a metadata key holds the object's time, mode or kind, and so is not user metadata.
 fn is_own(name: &str) -> bool {
     OWN_KEYS.iter().any(|own| own.eq_ignore_ascii_case(name))
 }
@@ -211,7 +215,7 @@ pub(super) struct HeaderNames {
     pub(super) tags: &'static str,
 }
 
-/// The documented limits of a kind of store.
+/// The documented limits that one kind of store puts on an object's headers, user metadata and tags.
 pub(super) struct Limits {
     pub(super) headers: HeaderNames,
     /// The characters that a metadata name may have besides letters and digits. Any other character is replaced with
@@ -232,8 +236,8 @@ pub(super) struct Limits {
 pub(super) const HEADER_PUNCTUATION: &str = "-_.!#$%&'*+^`|~";
 
 impl Limits {
-    /// Spells a metadata name as the store allows: in lowercase, with forbidden characters replaced, and with a prefix
-    /// if it must not begin with its first character.
+    /// Converts a metadata name to a form that the store accepts: in lowercase, with forbidden characters replaced, and
+    /// with a prefix before a forbidden leading digit.
     fn metadata_name(&self, name: &str) -> String {
         let filler = &self.name_punctuation[..1];
         let name = name.replace(|c: char| !c.is_ascii_alphanumeric() && !self.name_punctuation.contains(c), filler);
@@ -304,7 +308,8 @@ impl AttributeSupport {
         self.refused_classes.locked().contains(class)
     }
 
-    /// Records that a write of `sent` succeeded only without tags. `error` holds the code of the failed attempt.
+    /// Records that a write of `sent` succeeded only without tags. If `error` says that the tags are invalid, only that
+    /// set of tags is left out from now on; otherwise all tags are.
     pub(super) fn tags_refused(&self, sent: &Attributes, error: &str) {
         if error.contains("InvalidTag") {
             let tags = blake3::hash(sent.encoded_tags().as_bytes());
@@ -326,8 +331,8 @@ impl AttributeSupport {
         kept
     }
 
-    /// A message on how the written attributes differ from the source's. It quotes no values, because they may be
-    /// confidential.
+    /// Returns a message on how the written attributes differ from `given`, or `None` if they do not. It quotes no
+    /// values, because they may be confidential.
     pub(super) fn dropped(&self, given: &Attributes) -> Option<String> {
         let (_, notes) = self.fit(given);
         Some(notes.join("; ")).filter(|message| !message.is_empty())
@@ -338,6 +343,8 @@ impl AttributeSupport {
         let limits = self.limits;
         let mut kept = given.clone();
         let mut notes: Vec<String> = kept.unread.take().into_iter().collect();
+
+        // Drop the content headers and the storage class that the store does not accept.
         let forbidden = |c: char| c.is_control() || !(limits.unicode || c.is_ascii());
         for (name, field) in kept.fields() {
             if field.take_if(|value| value.len() > MAX_HEADER_BYTES || value.contains(forbidden)).is_some() {
@@ -355,6 +362,8 @@ impl AttributeSupport {
             );
         }
         kept.metadata = limits.fit_metadata(&given.metadata, &mut notes);
+
+        // Keep the tags that are within the limits, unless the store has refused them before.
         kept.tags.clear();
         if limits.tag_punctuation.is_none() && !given.tags.is_empty() {
             notes.push("its tags are left out: the store has none".to_owned());

@@ -24,11 +24,11 @@ pub trait Bucket: Send + Sync {
     /// learn the state.
     async fn restore(&self, path: &RelativePath, tier: RestoreTier, days: u32) -> Result<Restore, TransferError>;
 
-    /// [`Self::restore`] for an object that the same pass has asked for before.
+    /// Like [`Self::restore`], for an object whose restore the same copy pass has already requested.
     async fn restore_again(&self, path: &RelativePath, tier: RestoreTier, days: u32) -> Result<Restore, TransferError>;
 
-    /// Fails if new objects would get an archive storage class, which cannot be read, and would also have to be read
-    /// back for verification. This may write and delete a probe.
+    /// Fails if new objects would be archived although they must be read back for verification, because archived
+    /// objects cannot be read. This may write and delete a test object.
     async fn check_storage_class(&self, always_reads_back: bool) -> Result<(), TransferError>;
 
     /// Whether the store has kept any of the tags with which an object was written.

@@ -45,6 +45,7 @@ impl Calls {
         calls
     }
 
+    /// Counts a new call as in flight until the returned guard is dropped.
     pub(crate) fn begin(&self) -> Call {
         Call { _counted: self.0.token(), _known: self.clone() }
     }
@@ -60,7 +61,7 @@ impl Calls {
         .await
     }
 
-    /// Waits until no calls are in flight.
+    /// Waits until no calls to this target are in flight. `backend` names the target in the error.
     ///
     /// # Errors
     /// A retryable error on timeout.

@@ -23,14 +23,14 @@ impl ChecksumProbes {
         location: String,
         probe: impl Future<Output = Result<bool, TransferError>>,
     ) -> Result<bool, TransferError> {
-        let passed = || self.0.locked();
-        passed().retain(|_, time| time.elapsed() < VALIDITY);
-        if passed().contains_key(&location) {
+        let rejections = || self.0.locked();
+        rejections().retain(|_, time| time.elapsed() < VALIDITY);
+        if rejections().contains_key(&location) {
             return Ok(true);
         }
         let rejects = probe.await?;
         if rejects {
-            passed().insert(location, Instant::now());
+            rejections().insert(location, Instant::now());
         }
         Ok(rejects)
     }

@@ -17,9 +17,10 @@ fn may_be_damage(error: &TransferError) -> bool {
         && !error.is_throttled()
 }
 
-/// Runs a read of the file at `path`. If the read fails twice with what looks like an outage, while the store answers
-/// other requests, the error becomes [`TransferError::Unreadable`]. To count as answering, the store must also serve
-/// one of the files that `others` returns, if there are any.
+/// Runs a read of the file at `path`. If it fails twice like in an outage while the store is up, the file is damaged,
+/// and the error becomes [`TransferError::Unreadable`].
+///
+/// `others` returns other files of the store. If there are any, the store counts as up only if it serves one of them.
 pub(crate) async fn read_or_blame_file<T, F>(
     backend: &dyn Reader,
     path: &RelativePath,
@@ -36,7 +37,8 @@ where
     Box::pin(blame_after(first, backend, path, &others(), read)).await
 }
 
-/// The rest of [`read_or_blame_file`], after the read has failed with the error `first`.
+/// Retries a read that failed with `first`, as part of [`read_or_blame_file`]. Returns `Unreadable` if it fails again
+/// although the store is up before and after the retry.
 pub(crate) async fn blame_after<T, F>(
     first: TransferError,
     backend: &dyn Reader,
@@ -47,21 +49,21 @@ pub(crate) async fn blame_after<T, F>(
 where
     F: Future<Output = Result<T, TransferError>> + Send,
 {
-    if !Box::pin(answers(backend, others)).await {
+    if !Box::pin(is_store_up(backend, others)).await {
         return Err(first);
     }
     let second = match read().await {
         Err(error) if may_be_damage(&error) => error,
         done => return done,
     };
-    if !Box::pin(answers(backend, others)).await {
+    if !Box::pin(is_store_up(backend, others)).await {
         return Err(second);
     }
     Err(TransferError::Unreadable { backend: backend.name().to_owned(), path: path.to_string(), why: chain(&second) })
 }
 
 /// Whether the store is up: it passes a read probe, and serves a byte of one of the `others` if there are any.
-async fn answers(backend: &dyn Reader, others: &[RelativePath]) -> bool {
+async fn is_store_up(backend: &dyn Reader, others: &[RelativePath]) -> bool {
     if backend.probe(Access::Read).await.is_err() {
         return false;
     }

@@ -29,7 +29,7 @@ impl TransferError {
         }
     }
 
-    /// Whether this error of a write is known to concern only the file: its name or size, or what is in its place.
+    /// Whether this write error is known to concern only one file: its name, its size, or an entry that is in its way.
     pub(crate) fn refuses_file(&self) -> bool {
         use nix::libc::{EFBIG, EILSEQ, EINVAL, EISDIR, ENAMETOOLONG, ENOTDIR, ENOTEMPTY};
         const CODES: [&str; 6] =
@@ -56,8 +56,8 @@ impl TransferError {
         match self {
             _ if self.is_transient() => None,
             Self::Refused { backend, code, advice, .. } => {
-                let may_be_local = code == ARCHIVED_CODE || [POLICY, KMS, CUSTOMER_KEY].contains(advice);
-                (may_be_local || self.refuses_file()).then_some(backend.as_str())
+                let may_concern_one_file = code == ARCHIVED_CODE || [POLICY, KMS, CUSTOMER_KEY].contains(advice);
+                (may_concern_one_file || self.refuses_file()).then_some(backend.as_str())
             }
             // A redirect concerns the whole bucket, not one file.
             Self::Server { status: 300..=399, .. } => None,
@@ -69,7 +69,7 @@ impl TransferError {
         }
     }
 
-    /// Whether this error of a probe for write access says only that the probe cannot be deleted.
+    /// For the error of a test of write access: whether it says only that the test file cannot be deleted.
     pub(crate) fn refuses_removal(&self) -> bool {
         matches!(
             self,

@@ -28,12 +28,12 @@ use crate::TransferError;
 use crate::access::location::Location;
 
 const MODE: u32 = 0o644;
-/// A file's time is derived from the hash of its contents. It is a whole second in the 17 years from 2000 on, which
-/// every file system and archive can hold.
+/// The earliest time of a file: 2000-01-01, in Unix seconds. A hash of the contents picks a whole second in the
+/// following 17 years, which every file system and archive can hold.
 const FIRST_SECOND: i64 = 946_684_800;
 const SECONDS: u32 = 1 << 29;
 
-/// A tree in a repository.
+/// A read-only source: a directory or a single file in a Hugging Face repository.
 pub(crate) struct HuggingFace {
     repository: Repository,
     revision: String,
@@ -67,6 +67,7 @@ impl HuggingFace {
         })
     }
 
+    /// Locks the hash of the commit that was listed last, which is `None` before the first listing.
     fn listed(&self) -> MutexGuard<'_, Option<String>> {
         self.listed.locked()
     }
@@ -82,7 +83,7 @@ impl HuggingFace {
         blob.ok_or_else(|| self.changed(path))
     }
 
-    /// Reads a range at a revision. If the top is a file, it is the only entry, under its own name.
+    /// Reads a range of the file at `path` at a revision, and returns it with the id and size of the file.
     async fn read_at(
         &self,
         revision: &str,
@@ -90,6 +91,7 @@ impl HuggingFace {
         offset: u64,
         length: u64,
     ) -> Result<(Blob, Bytes), TransferError> {
+        // The source may be a single file, which is listed under its own name. Try that first.
         if self.top.name() == Some(path.as_str())
             && let Some(read) = if_present(self.repository.read(revision, self.top.as_str(), offset, length).await)?
         {
@@ -98,11 +100,13 @@ impl HuggingFace {
         self.repository.read(revision, &self.in_repository(path), offset, length).await
     }
 
+    /// Converts a path relative to the source's directory to a path from the root of the repository.
     fn in_repository(&self, path: &RelativePath) -> String {
         if self.top.is_root() { path.to_string() } else { format!("{}/{path}", self.top) }
     }
 
-    /// Converts a path in the repository to a path in the tree.
+    /// Converts a path from the root of the repository to a path relative to the source's directory. A source that is a
+    /// single file yields that file's name.
     fn below_top(&self, full: &str) -> Result<RelativePath, TransferError> {
         let bad = |why: String| TransferError::BadEntry {
             backend: self.name().to_owned(),
@@ -117,8 +121,8 @@ impl HuggingFace {
         }
     }
 
-    /// Sends the tree's files at a commit to `found`. If the top is a file, it is the only entry. Fails if the
-    /// repository is gated and may not be read.
+    /// Sends the source's files at a commit to `found`; a source that is a single file sends only that file. Fails if
+    /// the repository is gated and may not be read.
     async fn walk(&self, commit: &Commit, found: mpsc::Sender<Found>) -> Result<(), TransferError> {
         let repository = &self.repository;
         let top = self.top.as_str();
@@ -206,9 +210,11 @@ impl Source for HuggingFace {
         let listed = self.listed().clone();
         let revision = listed.as_deref().unwrap_or(&self.revision);
         let full = if self.top.name() == Some(path.as_str()) { self.top.to_string() } else { self.in_repository(path) };
+        // A part of a large file is read through a cached signed link, if that works.
         if let Some(data) = self.repository.read_part(revision, &full, &wanted, offset, length).await {
             return Ok(data);
         }
+        // Otherwise read from the commit of the last listing, if the file has the wanted version there.
         if let Some(commit) = listed
             && let Some((blob, data)) = if_present(self.read_at(&commit, path, offset, length).await)?
             && blob == wanted

@@ -9,8 +9,8 @@ use crate::TransferError;
 use crate::access::location::Location;
 
 impl Location {
-    /// Opens the backend as a target that others read and write meanwhile. Every file appears whole, as soon as it is
-    /// written.
+    /// Opens the location as a target that other programs may use during the copy. Each file appears atomically, as
+    /// soon as it is written.
     pub fn open_in_place(&self) -> Result<Arc<dyn StorageBackend>, TransferError> {
         match self.split()? {
             ("file", rest) => {

@@ -19,7 +19,7 @@ use crate::TransferError;
 
 /// How many pages are requested at once.
 pub(super) const CONCURRENCY: usize = 32;
-/// Pages that have arrived and wait for [`forward`].
+/// How many received pages may wait for [`forward`] to process them.
 pub(super) const QUEUED_PAGES: usize = 2;
 /// How many objects of a page are looked up at once, if their entries need a request each.
 const CONCURRENT_LOOKUPS: usize = 32;
@@ -54,7 +54,7 @@ pub(super) struct Page<T> {
     pub(super) next: String,
 }
 
-/// Decides what to ask for next. Pure.
+/// Decides which ranges of keys a parallel listing requests next. It does no I/O.
 #[derive(Default)]
 struct Plan {
     waiting: VecDeque<KeyRange>,
@@ -74,13 +74,14 @@ impl Plan {
         plan
     }
 
+    /// Queues a range to be requested.
     fn add(&mut self, range: KeyRange) {
         self.depths.push(range.prefix.len());
         self.waiting.push_back(range);
     }
 
-    /// How many new ranges may be split off a range whose prefix has this length. Each may turn out empty and so waste
-    /// a request.
+    /// Returns how many new ranges may be split off a range whose prefix is `depth` bytes long. The number is limited
+    /// because each new range may be empty, and so waste a request.
     fn room(&self, depth: usize) -> usize {
         // Short prefixes are likely to have the most keys, so the last free slots are reserved for them.
         let shorter = self.depths.iter().filter(|other| **other < depth).count();
@@ -88,7 +89,10 @@ impl Plan {
         if is_narrow || self.is_unordered || self.full_pages < SERIAL_PAGES {
             return 0;
         }
-        (CONCURRENCY - 1 - self.depths.len()).min((CONCURRENCY + self.full_pages / 2).saturating_sub(self.splits))
+        let free_slots = CONCURRENCY - 1 - self.depths.len();
+        // A listing starts with a budget of `CONCURRENCY` splits, and earns one more for every two full pages.
+        let splits_left = (CONCURRENCY + self.full_pages / 2).saturating_sub(self.splits);
+        free_slots.min(splits_left)
     }
 
     /// Records a page that the store has sent for a range, and queues the rest of that range, split into several ranges
@@ -110,17 +114,22 @@ impl Plan {
         let levels: Vec<_> = shared.map(|(at, _)| at).filter(|(at, _)| *at >= depth).take(self.room(depth)).collect();
         let rest = KeyRange { token: next, ..range };
         let Some(narrowed) = levels.last().map(|(at, letter)| at + letter.len_utf8()) else { return self.add(rest) };
+
+        // Remember where the first split happened, in case the store turns out not to support ranges.
         self.serial.get_or_insert(rest);
         self.splits += levels.len();
+        // For each level, queue the keys that share the text before that character, and have a later character there.
         for (at, letter) in levels {
             let prefix = &last[..at];
             self.add(KeyRange { after: format!("{prefix}{letter}{}", char::MAX), ..KeyRange::all(prefix) });
         }
+        // Queue the remaining keys that share the whole prefix, up to the last level.
         self.add(KeyRange { after: last.to_owned(), ..KeyRange::all(&last[..narrowed]) });
     }
 }
 
-/// Sends all objects below `prefix` to `pages`, in any order. Returns early if the receiver is dropped.
+/// Lists all objects below `prefix` in parallel, and sends them to `pages` in any order. `page` requests one page of a
+/// range. Returns early if the receiver is dropped.
 pub(super) async fn list<T: Keyed, F: Future<Output = Result<Page<T>, TransferError>>>(
     prefix: &str,
     page: impl Fn(KeyRange) -> F,
@@ -143,8 +152,10 @@ pub(super) async fn list<T: Keyed, F: Future<Output = Result<Page<T>, TransferEr
                 permit.send(objects);
             }
             Err(error) if error.is_transient() || plan.serial.is_none() => return Err(error),
+            // A permanent error after a split is taken to mean that the store does not support ranges.
             Err(_) => plan.is_unordered = true,
         }
+        // Abandon the ranges, and continue page by page from where the listing was first split.
         if plan.is_unordered
             && let Some(rest) = plan.serial.take()
         {
@@ -155,7 +166,8 @@ pub(super) async fn list<T: Keyed, F: Future<Output = Result<Page<T>, TransferEr
     }
 }
 
-/// Sends the entries of the objects in `pages` to `found`, until either is closed.
+/// Converts each object from `pages` to at most two entries with `entry_of`, and sends them to `found`. Ends when
+/// either channel is closed.
 pub(super) async fn forward<T, F: Future<Output = Result<[Option<Found>; 2], TransferError>>>(
     mut pages: mpsc::Receiver<Vec<T>>,
     entry_of: impl Fn(T) -> F,

@@ -47,8 +47,8 @@ struct Tokens {
 }
 
 impl Tokens {
-    /// Takes tokens for `bytes`. If the bucket is in debt, returns how long refilling it takes at `rate` bytes per
-    /// second.
+    /// Refills the bucket at `rate` bytes per second, and takes `bytes` tokens even if that overdraws it. If it is
+    /// still overdrawn, takes nothing and returns the time to wait as the error.
     #[allow(clippy::cast_precision_loss, reason = "bytes below 2^53")]
     fn take(&mut self, bytes: u64, rate: u64, now: Instant) -> Result<(), Duration> {
         let rate = rate.max(1) as f64;
@@ -192,6 +192,7 @@ impl Reader for Limited {
         if self.capabilities().is_local { None } else { self.backend.as_any() }
     }
 
+    /// Never opens the file, because direct access to it would bypass the limit.
     async fn open_local(&self, _: &RelativePath) -> Result<Option<(std::fs::File, File)>, TransferError> {
         Ok(None)
     }

@@ -64,7 +64,7 @@ pub struct LocalBackend {
 }
 
 impl LocalBackend {
-    /// A directory that is read, removed, or written in place.
+    /// Creates a backend for a directory that is read, removed, or written in place.
     pub fn new(root: PathBuf) -> Self {
         Self {
             inner: Arc::new(Inner {
@@ -85,7 +85,7 @@ impl LocalBackend {
         Arc::make_mut(&mut self.inner)
     }
 
-    /// The directory of a `file` location, with its options and selection.
+    /// Opens the directory of a `file` location, with its options and selection. `rest` is the URI after `file://`.
     pub(crate) fn open(location: &Location, rest: &str) -> Result<Self, TransferError> {
         let mut backend = Self::new(location.directory(rest)?).skipping(location.flag("skip_unsupported")?);
         backend.settings().file_name = location.file_name()?;
@@ -104,12 +104,13 @@ impl LocalBackend {
         Ok(backend.protecting())
     }
 
-    /// Keeps the [`protected`] paths from being read or written.
+    /// Keeps the [`protected`] paths, such as the agent's keys, from being read or written through this backend.
     #[must_use]
     pub fn protecting(mut self) -> Self {
         let Inner { root, view, .. } = self.settings();
         let all = Protected::against(&view.folder_access);
         let inside = all.inside(root);
+        // A followed link can lead out of the root, so protected paths outside it then count too.
         let behind_links = if view.follows_links_within.is_some() { all.paths().to_vec() } else { Vec::new() };
         let listed: Protected = inside.paths().iter().map(|path| root.join(path)).chain(behind_links).collect();
         view.protected = listed.with_state((!view.folder_access.is_unrestricted()).then_some(root.as_path()));
@@ -123,14 +124,15 @@ impl LocalBackend {
         self
     }
 
-    /// Whether listings leave out what a dataset cannot hold instead of failing.
+    /// Sets whether listings skip unsupported entries, such as sockets, instead of failing.
     #[must_use]
     pub fn skipping(mut self, skip: bool) -> Self {
         self.settings().skips_unsupported = skip;
         self
     }
 
-    /// A directory that is created by a copy.
+    /// Creates a backend for the target of a new copy. It writes to `<visible>.partial`, which the commit renames to
+    /// `visible`.
     ///
     /// # Errors
     /// When the directory has no name of its own, as `/`, or would hold a [`protected`] path.
@@ -182,7 +184,7 @@ impl LocalBackend {
         .await
     }
 
-    /// Sends every entry except temporary files, which it returns.
+    /// Sends every entry except temporary files to `visible`, and returns those temporary files.
     async fn list_visible(&self, visible: mpsc::Sender<Found>) -> Result<Vec<Found>, TransferError> {
         let inner = self.inner.clone();
         blocking(move || walk::walk(&inner, &visible)).await
@@ -196,7 +198,8 @@ impl LocalBackend {
         .await
     }
 
-    /// Feeds a range of the version `tag` to `hasher` without holding it in memory; less at the end of the file.
+    /// Feeds a range of the version `tag` of a file to `hasher`, without holding the range in memory. Stops early at
+    /// the end of the file.
     pub(crate) async fn hash(
         &self,
         path: &RelativePath,
@@ -227,13 +230,14 @@ impl LocalBackend {
             };
             let result = read(&file);
             // Check the version after reading, to catch concurrent writes.
-            let still = tag.is_none_or(|tag| file.metadata().is_ok_and(|metadata| tag_of(&metadata) == tag));
-            if still { result.map(Some) } else { Ok(None) }
+            let is_unchanged = tag.is_none_or(|tag| file.metadata().is_ok_and(|metadata| tag_of(&metadata) == tag));
+            if is_unchanged { result.map(Some) } else { Ok(None) }
         });
         read.await?.ok_or_else(|| TransferError::Changed { backend: self.inner.name.clone(), path: path.to_string() })
     }
 
-    /// Runs a blocking call.
+    /// Runs `call` with the absolute path of `path` on a blocking thread, and tracks it as in flight. An I/O error is
+    /// labelled with `op` and the path.
     async fn run<T: Send + 'static>(
         &self,
         op: &'static str,
@@ -422,6 +426,8 @@ impl StorageBackend for LocalBackend {
             .await
     }
 
+    /// Copies the file if `from` is a local directory too. Returns `None` if it is not, or if the source is no longer
+    /// the version `tag`.
     async fn copy_server_side(
         &self,
         path: &RelativePath,

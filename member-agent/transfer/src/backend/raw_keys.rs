@@ -14,11 +14,12 @@ use percent_encoding::percent_decode_str;
 
 /// A component of an escaped path ends once it has this many bytes.
 const COMPONENT_BYTES: usize = 240;
-/// How the escaped path of a key that ends with a slash ends.
+/// The suffix of the escaped path of a directory marker: `%2F` for the key's final slash, and the `=` that ends every
+/// escaped path.
 pub(crate) const MARKER_END: &str = "%2F=";
 
-/// The common prefix of the escaped paths of all raw keys that begin with `key`. Each component of the prefix ends with
-/// `+`, except for the last.
+/// Escapes `key`, which yields the common prefix of the escaped paths of all keys that begin with it. A long key is
+/// split into path components with `+/`.
 pub(crate) fn prefix_of(key: &str) -> String {
     let mut path = format!("{RAW_KEYS}/");
     let mut start = path.len();
@@ -39,7 +40,8 @@ pub(crate) fn prefix_of(key: &str) -> String {
     path
 }
 
-/// The path of a raw key. `None` if it would be too long, which no key of 1,024 bytes is.
+/// Returns the escaped path that stands for a key, which ends with `=`. Returns `None` if it would be too long, which
+/// never happens for keys of up to 1,024 bytes.
 pub(crate) fn path_of(key: &str) -> Option<RelativePath> {
     RelativePath::parse(&(prefix_of(key) + "=")).ok()
 }
@@ -49,44 +51,47 @@ pub(crate) fn is_raw(path: impl AsRef<str>) -> bool {
     path.as_ref().strip_prefix(RAW_KEYS).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
 
-/// The raw key that a path stands for.
+/// Decodes an escaped path into the object key that it stands for. Returns `None` for any other path.
 pub(crate) fn key_of(path: impl AsRef<str>) -> Option<String> {
     let escaped = path.as_ref().strip_prefix(RAW_KEYS)?.strip_prefix('/')?.strip_suffix('=')?.replace("+/", "");
     Some(percent_decode_str(&escaped).decode_utf8().ok()?.into_owned())
 }
 
-/// The path of the marker `directory/`.
+/// Returns the escaped path of a directory's marker object, whose key is `directory/`.
 pub(crate) fn marker_of(directory: &RelativePath) -> Option<RelativePath> {
     path_of(&format!("{directory}/"))
 }
 
-/// The directory of the tree whose marker a path stands for.
+/// If `path` is the escaped path of a directory marker, returns the ordinary path of that directory.
 pub(crate) fn marked_directory(path: &RelativePath) -> Option<RelativePath> {
     in_tree(key_of(path)?.strip_suffix('/')?)
 }
 
-/// The path in the tree of a key that is raw only because a directory has the same name.
+/// If `path` escapes a key that is itself a valid file path, returns that file path. Such a key is escaped only because
+/// a directory has the same name.
 pub(crate) fn shadowed_path(path: &RelativePath) -> Option<RelativePath> {
     in_tree(&key_of(path)?)
 }
 
-/// The path that a name has in a tree, if it can have one.
+/// Parses a key as an ordinary file path. Returns `None` if it is invalid, or lies in the directory reserved for
+/// escaped keys.
 pub(crate) fn in_tree(name: &str) -> Option<RelativePath> {
     RelativePath::parse(name).ok().filter(|path| !is_raw(path))
 }
 
-/// The path in a dataset of a raw key whose bucket is mounted at `mount`.
+/// Converts the escaped path of a key in a bucket to its escaped path in a dataset that has the bucket at `mount`.
 pub(crate) fn mounted(mount: &RelativePath, path: impl AsRef<str>) -> Option<RelativePath> {
     let key = key_of(path)?;
     path_of(&if mount.is_root() { key } else { format!("{mount}/{key}") })
 }
 
-/// The path within its bucket of a raw key in a dataset. The reverse of [`mounted`].
+/// Converts the escaped path of a key in a dataset to its escaped path in the bucket at `mount`. The reverse of
+/// [`mounted`].
 pub(crate) fn unmounted(mount: &RelativePath, path: &RelativePath) -> Option<RelativePath> {
     path_of(key_below(mount, &key_of(path)?)?)
 }
 
-/// The rest of a key that lies below a directory.
+/// Returns `key` relative to `directory`, or `None` if it is not below that directory.
 pub(crate) fn key_below<'a>(directory: &RelativePath, key: &'a str) -> Option<&'a str> {
     if directory.is_root() { Some(key) } else { key.strip_prefix(directory.as_str())?.strip_prefix('/') }
 }

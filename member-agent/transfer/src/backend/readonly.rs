@@ -23,53 +23,53 @@ use crate::access::location::Access;
 /// wrapper must implement [`Reader`] instead.
 #[dyn_async]
 pub trait Source: Send + Sync + 'static {
-    /// [`Reader::name`].
+    /// A display name without secrets, for [`Reader::name`].
     fn name(&self) -> &str;
-    /// [`Reader::probe`] for reading.
+    /// Checks that the source can be read, for [`Reader::probe`].
     async fn probe(&self) -> Result<(), TransferError>;
-    /// [`Reader::list`].
+    /// Sends every entry to `found` in any order, as [`Reader::list`] requires.
     async fn list(&self, detail: Detail, found: mpsc::Sender<Found>) -> Result<(), TransferError>;
-    /// [`Reader::stat`].
+    /// Returns an entry's full metadata, as [`Reader::stat`] requires.
     async fn stat(&self, path: &RelativePath) -> Result<Found, TransferError>;
-    /// [`Reader::as_relay`].
+    /// The relay, if the source is read through another cluster's agent. See [`Reader::as_relay`].
     fn as_relay(&self) -> Option<&dyn Relay> {
         None
     }
-    /// [`Reader::as_owners`].
+    /// The calls that read numeric owners, if entries have them. See [`Reader::as_owners`].
     fn as_owners(&self) -> Option<&dyn Owners> {
         None
     }
-    /// [`Reader::as_any`].
+    /// The concrete backend, if others may downcast to it. See [`Reader::as_any`].
     fn as_any(&self) -> Option<&dyn Any> {
         None
     }
-    /// [`Reader::as_bucket`].
+    /// The calls that only object stores support, if this is one. See [`Reader::as_bucket`].
     fn as_bucket(&self) -> Option<&dyn Bucket> {
         None
     }
-    /// [`Reader::directory_mode`].
+    /// Returns a directory's mode, if the source records one. See [`Reader::directory_mode`].
     async fn directory_mode(&self, _path: &RelativePath) -> Result<Option<u32>, TransferError> {
         Ok(None)
     }
-    /// [`Reader::fetch`].
+    /// Reads a whole file of about `size` bytes, with the metadata of exactly that version. See [`Reader::fetch`].
     async fn fetch(&self, path: &RelativePath, size: u64) -> Result<(Found, Bytes), TransferError> {
         let found = self.stat(path).await?;
         let data = self.read(path, Some(&found.tag), 0, size).await?;
         Ok((found, data))
     }
-    /// [`Reader::take_skipped`].
+    /// Returns the files that listings have left out since the last call. See [`Reader::take_skipped`].
     fn take_skipped(&self) -> Vec<ReportedFile> {
         Vec::new()
     }
-    /// [`Reader::capabilities`].
+    /// What the source supports; by default, what a plain file tree does. See [`Reader::capabilities`].
     fn capabilities(&self) -> Capabilities {
         Capabilities::TREE
     }
-    /// [`Reader::attributes`].
+    /// Returns a file's content headers, user metadata and tags; none by default. See [`Reader::attributes`].
     async fn attributes(&self, _path: &RelativePath) -> Result<Attributes, TransferError> {
         Ok(Attributes::default())
     }
-    /// [`Reader::remote_digest`].
+    /// Returns a file's digest if that needs no transfer of its contents. See [`Reader::remote_digest`].
     async fn remote_digest(
         &self,
         _path: &RelativePath,
@@ -78,6 +78,7 @@ pub trait Source: Send + Sync + 'static {
     ) -> Result<Option<Digest>, TransferError> {
         Ok(None)
     }
+    /// Reads the data and metadata of a file, and fails if it is no longer the version `tag`. See
     /// [`Reader::read_listed`].
     async fn read_listed(
         &self,
@@ -91,7 +92,7 @@ pub trait Source: Send + Sync + 'static {
         }
         Ok((found.entry, self.attributes(path).await?, self.read(path, Some(tag), 0, size).await?))
     }
-    /// [`Reader::read`].
+    /// Reads up to `length` bytes from `offset`, of the version `tag` if one is given. See [`Reader::read`].
     async fn read(
         &self,
         path: &RelativePath,
@@ -101,7 +102,7 @@ pub trait Source: Send + Sync + 'static {
     ) -> Result<Bytes, TransferError>;
 }
 
-/// A source as a [`Reader`].
+/// Adapts a read-only source to the full [`Reader`] trait.
 #[derive(Debug)]
 pub struct ReadOnly<S>(pub S);
 

@@ -11,7 +11,7 @@ use crate::TransferError;
 /// A source behind another agent. It gathers concurrent reads into batches, so it is fastest with many of them.
 #[dyn_async]
 pub trait Relay: Send + Sync {
-    /// Limits the bytes on the wire, for all sources of the operation together. Only the first call counts.
+    /// Limits the rate of bytes on the wire, for all sources of the operation together. Later calls are ignored.
     fn limit(&self, rate: Rate);
 
     /// The bytes that have arrived from the other agent so far, for all sources of the operation together.
@@ -22,7 +22,7 @@ pub trait Relay: Send + Sync {
     async fn chunks(&self, request: &ChunkRequest) -> Result<Option<Chunks>, TransferError>;
 }
 
-/// What to cut into chunks.
+/// A request to the other agent to cut a range of a file into chunks, and to return their hashes.
 #[derive(Debug, Clone)]
 pub struct ChunkRequest {
     pub path: RelativePath,
@@ -30,17 +30,18 @@ pub struct ChunkRequest {
     pub tag: Option<Tag>,
     pub range: Range<u64>,
     pub average_size: u32,
-    /// Also hash the range in parts that end at the multiples of this size.
+    /// If set, the range is also hashed in parts, which end at multiples of this many bytes.
     pub part_size: Option<u64>,
 }
 
 impl ChunkRequest {
-    /// The most chunks that are kept for this request. Only unusual contents have more, and the remainder is then
-    /// simply transferred.
+    /// Returns the most chunks that are kept for this request: as many as fit at half the average size. Only unusual
+    /// contents have more, and the rest of the range is then transferred.
     pub(crate) fn most_chunks(&self) -> usize {
         self.pieces_of(u64::from(self.average_size / 2))
     }
 
+    /// Returns how many pieces of `size` bytes cover the range.
     fn pieces_of(&self, size: u64) -> usize {
         usize::try_from((self.range.end - self.range.start).div_ceil(size)).unwrap_or(usize::MAX)
     }
@@ -61,7 +62,8 @@ pub struct Chunks {
 }
 
 impl Chunks {
-    /// Appends a step's result, within the bounds that follow from the request.
+    /// Appends the chunks and part digests of `step`, a further portion of the range. Any beyond the number that
+    /// `request` allows are dropped.
     pub fn append(&mut self, step: Self, request: &ChunkRequest) {
         self.chunks.extend(step.chunks);
         self.chunks.truncate(request.most_chunks());

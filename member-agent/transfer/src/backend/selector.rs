@@ -50,12 +50,14 @@ impl Selector {
         self.0.as_ref().is_some_and(|rules| rules.matcher.skips(path, is_directory))
     }
 
-    /// [`Self::skips`] for a key below the source's prefix.
+    /// Whether the patterns exclude an object key, given without the prefix of the source. A final `/` marks a
+    /// directory.
     pub(super) fn skips_key(&self, key: &str) -> bool {
         self.skips(key.trim_end_matches('/'), key.ends_with('/'))
     }
 
-    /// Whether the patterns select a raw key. A directory marker is selected if they select its directory as a whole.
+    /// Whether the patterns select an object key, which need not be a valid path. A directory marker is selected only
+    /// if they select its directory as a whole.
     pub(super) fn selects_key(&self, key: &str) -> bool {
         let includes = |rules: &Arc<Rules>| rules.matcher.includes(key.trim_end_matches('/'), key.ends_with('/'));
         !self.skips_key(key) && self.0.as_ref().is_none_or(includes)
@@ -66,7 +68,7 @@ impl Selector {
         self.0.as_ref().is_some_and(|rules| rules.has_include)
     }
 
-    /// Starts the filter's state for one listing.
+    /// Creates the state with which the filter follows one listing.
     pub(super) fn pass(&self) -> Pass {
         Pass { rules: self.0.clone(), held: HashMap::new(), needed: HashSet::new() }
     }
@@ -85,7 +87,7 @@ impl Selector {
         let forward = async move {
             while let Some(entry) = receiver.recv().await {
                 let selected = match entry {
-                    // A raw key was selected by the key itself, and needs no directories.
+                    // An escaped key has already been filtered by its real key, and has no parent directories.
                     _ if raw_keys::is_raw(&entry.path) => vec![entry],
                     _ if self.skips(entry.path.as_str(), entry.entry.is_directory()) => continue,
                     _ => pass.offer(entry)?,
@@ -113,7 +115,8 @@ pub(super) struct Pass {
 }
 
 impl Pass {
-    /// Takes an entry that is not skipped, and returns the entries to list now.
+    /// Takes an entry that is not excluded, and returns the entries to list now. A directory that `include` does not
+    /// match is held back until something inside it is listed.
     pub(super) fn offer(&mut self, found: Found) -> Result<Vec<Found>, TransferError> {
         if found.entry.is_directory()
             && self.rules.as_ref().is_some_and(|rules| !rules.matcher.includes(found.path.as_str(), true))
@@ -125,9 +128,11 @@ impl Pass {
         self.keep(found)
     }
 
-    /// Like [`Self::offer`], for an entry that is listed in any case.
+    /// Lists an entry unconditionally: returns it, after any parent directories that were held back. Fails if it
+    /// collides with another source that is nested in this one.
     pub(super) fn keep(&mut self, found: Found) -> Result<Vec<Found>, TransferError> {
         let Some(rules) = &self.rules else { return Ok(vec![found]) };
+        // An entry collides if it is a non-directory at or above the path of a nested source, or lies below that path.
         let collides = |other: &&RelativePath| match other.strip_prefix(&found.path) {
             Some(_) => !found.entry.is_directory(),
             None => found.path.strip_prefix(other).is_some(),

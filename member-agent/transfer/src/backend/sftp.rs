@@ -54,7 +54,7 @@ use crate::TransferError;
 use crate::access::location::{Access, Location};
 
 static ROOT: RelativePath = RelativePath::root();
-/// A file up to this size is read by one call.
+/// A file of up to this many bytes is read in one call.
 const SMALL_FILE: u64 = 1 << 20;
 
 /// A directory of an SSH server, as a source or as a target.
@@ -72,7 +72,8 @@ pub(crate) struct Sftp {
 }
 
 impl Sftp {
-    /// A directory that is read, removed or written file by file. `rest` follows `sftp://`; its path is taken as written.
+    /// Opens a directory that is read, removed or written file by file. `rest` is the URI after `sftp://`; its path is
+    /// not percent-decoded.
     pub(crate) fn open(location: &Location, rest: &str) -> Result<Self, TransferError> {
         location.check_options().map_err(|why| location.bad(why))?;
         let (authority, path) = rest.split_once('/').unwrap_or((rest, ""));
@@ -113,7 +114,7 @@ impl Sftp {
         Ok(backend)
     }
 
-    /// A target that others read and write meanwhile.
+    /// Opens a directory as a target that other programs may use during the copy.
     pub(crate) fn in_place(location: &Location, rest: &str) -> Result<Self, TransferError> {
         let mut backend = Self::open(location, rest)?;
         backend.view = View { skips_unsupported: true, keeps_links: true, ..View::default() };
@@ -121,7 +122,7 @@ impl Sftp {
         Ok(backend)
     }
 
-    /// A directory that is created by a copy.
+    /// Opens the target of a new copy. It is written as `<dir>.partial`, which the commit renames.
     pub(crate) fn target(location: &Location, rest: &str) -> Result<Self, TransferError> {
         let view = View { keeps_links: true, ..View::default() };
         let mut backend = Self { view, ..Self::in_place(location, rest)? };
@@ -154,14 +155,15 @@ impl Sftp {
         parent(&self.tree.root).map(drop).ok_or(TransferError::BadLocation { uri, why })
     }
 
-    /// The only entry, if the root is a file.
+    /// If the root of this source is not a directory, returns it as the only entry.
     async fn single_file(&self, op: &'static str) -> Result<Option<Found>, TransferError> {
         let Some(name) = &self.own_name else { return Ok(None) };
         let root = self.tree.run(op, &ROOT, |at| async move { at.describe().await }).await?;
         Ok((!root.entry.is_directory()).then(|| Found { path: name.clone(), ..root }))
     }
 
-    /// Where a path of the dataset is in the tree.
+    /// Maps a listed path to its path below the root. They differ only if the source is a single file, whose name maps
+    /// to the root itself.
     async fn locate<'a>(&self, op: &'static str, path: &'a RelativePath) -> Result<&'a RelativePath, TransferError> {
         let is_root = self.own_name.as_ref() == Some(path) && self.single_file(op).await?.is_some();
         Ok(if is_root { &ROOT } else { path })
@@ -247,7 +249,8 @@ impl Reader for Sftp {
     async fn stat(&self, path: &RelativePath) -> Result<Found, TransferError> {
         let found = self.look_up(path).await?;
         let mut settling = Settling::default();
-        // A large file is read in several parts, so its tag must be reliable before the first read.
+        // SFTP times have whole seconds, so a file that was just written can change without a new tag. A large file is
+        // read in several parts, so wait until its tag is reliable.
         if self.view.settles && is_fresh(&found.entry) && found.entry.totals().bytes > SMALL_FILE {
             settling.saw(&found.entry);
         }
@@ -367,6 +370,7 @@ impl StorageBackend for Sftp {
             .map(Written::unchecked)
     }
 
+    /// Makes `path` a hard link to a file of `from`, if that uses the same server and login. Returns whether it worked.
     async fn hard_link(&self, path: &RelativePath, from: &dyn Reader, file: &Found) -> Result<bool, TransferError> {
         let from = from.downcast_ref::<Self>().filter(|from| Arc::ptr_eq(&from.tree.pool, &self.tree.pool));
         let Some(from) = from.map(|from| from.tree.full(&file.path)) else { return Ok(false) };
@@ -404,6 +408,8 @@ impl StorageBackend for Sftp {
         self.tree.run("set mode", path, move |at| async move { at.set_mode_and_time(&tag, &file).await }).await
     }
 
+    /// Starts an upload, whose id is the name of its temporary file. On a server that writes only sequentially, the
+    /// first part creates that file.
     async fn begin(&self, path: &RelativePath, _: &File, _: &Attributes) -> Result<String, TransferError> {
         let upload = temporary_name();
         self.temporaries.began(&upload);
@@ -413,6 +419,8 @@ impl StorageBackend for Sftp {
         self.tree.run("write", path, |at| async move { at.create(&upload, &[]).await.map(|()| upload) }).await
     }
 
+    /// Whether the upload's temporary file still exists and the server can write at any offset. If so, the upload
+    /// counts as in progress again.
     async fn can_continue(&self, path: &RelativePath, upload: &str) -> Result<bool, TransferError> {
         let name = upload.to_owned();
         let there =
@@ -445,6 +453,7 @@ impl StorageBackend for Sftp {
         write.await.map(|()| String::new())
     }
 
+    /// Closes the upload's temporary file if it is still open, and renames it to `path` with its mode and time.
     async fn complete(
         &self,
         path: &RelativePath,

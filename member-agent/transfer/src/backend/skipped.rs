@@ -21,18 +21,21 @@ pub(super) const fn not_utf8(is_directory: bool) -> &'static str {
     if is_directory { DIRECTORY_NOT_UTF8 } else { NOT_UTF8 }
 }
 
-/// Whether a skipped entry of a folder is reported under its real path and is not a directory.
+/// Whether an entry was skipped for being a special file, such as a socket, or a link whose target is not UTF-8. Its
+/// reported path is then exact, and is not a directory.
 pub(crate) fn is_special_file(entry: &ReportedFile) -> bool {
     [FIFO, SOCKET, DEVICE, SPECIAL, LINK_NOT_UTF8].contains(&entry.message.as_str())
 }
 
-/// The directory of a skipped entry of a folder, and the bytes of its name there.
+/// Splits a skipped entry's path into its directory and the original bytes of its name, undoing the escapes of a name
+/// that is not UTF-8.
 pub(super) fn directory_and_name(entry: &ReportedFile) -> (&str, Vec<u8>) {
     let (directory, name) = entry.path.rsplit_once('/').unwrap_or(("", &entry.path));
     (directory, if entry.message == NOT_UTF8 { unescaped(name) } else { name.into() })
 }
 
-/// The name of a skipped entry as a listing shows it to the filter.
+/// Returns the path of a skipped entry as include and exclude patterns see it: with replacement characters, instead of
+/// escapes, for bytes that are not UTF-8.
 pub(crate) fn name_for_filters(entry: &ReportedFile) -> String {
     match directory_and_name(entry) {
         _ if entry.message != NOT_UTF8 => entry.path.clone(),
@@ -41,7 +44,7 @@ pub(crate) fn name_for_filters(entry: &ReportedFile) -> String {
     }
 }
 
-/// The reverse of `escape_ascii`.
+/// Decodes text that `escape_ascii` has produced, back into the original bytes.
 fn unescaped(name: &str) -> Vec<u8> {
     let mut rest = name.bytes();
     let mut next_byte = || match rest.next()? {
@@ -81,7 +84,7 @@ impl SkipLog {
         self.0.locked().extend(files);
     }
 
-    /// What was recorded since the last call.
+    /// Removes and returns the entries that were recorded since the last call.
     pub fn take(&self) -> Vec<ReportedFile> {
         std::mem::take(&mut self.0.locked())
     }

@@ -25,10 +25,12 @@ impl Temporaries {
         self.0.locked()
     }
 
+    /// Records a temporary file that a listing has found. If it was seen before, its first tag is kept.
     pub(super) fn saw(&self, path: RelativePath, tag: Tag) {
         self.known().listed.entry(path).or_insert(tag);
     }
 
+    /// Marks an upload as in progress, so that its temporary file is not taken for abandoned.
     pub(super) fn began(&self, upload: &str) {
         self.known().uploads.insert(upload.to_owned());
     }
@@ -37,8 +39,10 @@ impl Temporaries {
         self.known().uploads.remove(upload);
     }
 
-    /// Takes the listed temporary files in `directory`, or anywhere if it is `None`, that belong to no upload of this
-    /// backend. The caller must compare each tag, because a file that has changed since is still being written by
+    /// Removes and returns the listed temporary files that belong to no running upload: those in `directory`, or all if
+    /// it is `None`.
+    ///
+    /// The caller must compare each tag before deleting, because a file that has changed is still being written by
     /// somebody else.
     pub(super) fn take_abandoned(&self, directory: Option<&RelativePath>) -> Vec<(RelativePath, Tag)> {
         let Known { listed, uploads } = &mut *self.known();
@@ -49,7 +53,7 @@ impl Temporaries {
         listed.extract_if(|path, _| is_abandoned(path)).collect()
     }
 
-    /// Takes all listed files.
+    /// Removes and returns all temporary files that listings have seen, including those of running uploads.
     pub(super) fn take_listed(&self) -> Vec<RelativePath> {
         std::mem::take(&mut self.known().listed).into_keys().collect()
     }

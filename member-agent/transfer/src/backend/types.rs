@@ -18,13 +18,15 @@ impl Tag {
         Self(format!("{}@{uploaded_ns}", self.0))
     }
 
-    /// Whether this is a [`Self::revision`].
+    /// Whether this tag ends with an object's upload time, as [`Self::revision`] appends it.
     pub(crate) fn is_revision(&self) -> bool {
         self.0.rsplit_once('@').is_some_and(|(_, time)| time.parse::<i64>().is_ok())
     }
 
-    /// Whether the file's modification time is the time at which the store itself recorded the last write: the upload
-    /// time in an object's revision, or the change time in a local file's tag. No program has set such a time back.
+    /// Whether this tag shows that the file's modification time is that of its last write, and so has not been set
+    /// back.
+    ///
+    /// The time must equal the upload time in an object's tag, or the change time in a local file's tag.
     pub(crate) fn confirms_time(&self, File { size, mtime_ns, .. }: &File) -> bool {
         self.0.ends_with(&format!("@{mtime_ns}")) || self.0.starts_with(&format!("{size}-{mtime_ns}-{mtime_ns}-"))
     }
@@ -36,7 +38,7 @@ impl Tag {
     }
 }
 
-/// Bytes per second at this moment; `None` for no limit.
+/// A callback that returns the current limit in bytes per second, or `None` for no limit.
 pub type Rate = Arc<dyn Fn() -> Option<u64> + Send + Sync>;
 
 /// The result of writing a file.
@@ -73,7 +75,7 @@ pub struct Found {
 /// How much metadata a listing must include.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Detail {
-    /// Everything.
+    /// All metadata of each entry, including its type, mode and modification time.
     Full,
     /// Paths, sizes and version tokens. Type and mode may be regular-file defaults, and the mtime may be the time at
     /// which the store last wrote the object.
@@ -111,7 +113,8 @@ pub(super) const fn listed_file(size: u64, uploaded_ns: i64) -> Entry {
     Entry::File(File { size, mtime_ns: uploaded_ns - uploaded_ns % 1_000_000_000, mode: DEFAULT_MODE, digest: None })
 }
 
-/// The mode that a file gets in a directory. Setuid and setgid come only together with its owner.
+/// Returns the mode with which a file is written to a directory: without setuid and setgid, which are set only together
+/// with the owner.
 pub const fn written_mode(mode: u32) -> u32 {
     mode & !0o6000
 }
@@ -119,7 +122,7 @@ pub const fn written_mode(mode: u32) -> u32 {
 /// Whether an object's tag has an ETag shaped like an MD5: of the contents, or of the parts, followed by their number.
 pub fn is_md5_tag(tag: &Tag) -> bool {
     let Some((md5, numbers)) = tag.0.split_once('-') else { return false };
-    // Gateways to file systems give every object an ETag of zeros.
+    // An ETag of only zeros is no MD5: gateways to file systems give it to every object.
     is_hex(md5, 32) && md5.contains(|c| c != '0') && numbers.splitn(2, '-').all(|number| number.parse::<u64>().is_ok())
 }
 
@@ -127,14 +130,14 @@ pub(super) fn is_hex(text: &str, digits: usize) -> bool {
     text.len() == digits && text.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 
-/// The prefix of a probe's name, which is followed by a random number.
+/// The name prefix of the files and objects with which Fluvial tests a store. A number follows it.
 pub(crate) const PROBE: &str = ".fluvial-probe-";
 /// The reason for refusing to write a name that listings would leave out.
 pub const RESERVED_NAME: &str = "Fluvial uses this name for its temporary files";
 
 const OWNERS_TABLE: &str = ".fluvial-owners";
 
-/// The object in which a copy keeps the owners of its entries.
+/// Returns the path of the object in which a copy in a bucket stores the owners of its files.
 pub(crate) fn owners_table() -> RelativePath {
     RelativePath::parse(OWNERS_TABLE).expect("the constant is a valid name")
 }
@@ -144,8 +147,8 @@ pub(super) fn is_inner_owners_table(key: &str) -> bool {
     key.rsplit_once('/').is_some_and(|(_, name)| name == OWNERS_TABLE)
 }
 
-/// Whether a key is that of a probe, of a table of owners or of a file that is being written through a mount. Listings
-/// leave these out.
+/// Whether a key is one of Fluvial's own, which listings leave out: a test object, a table of file owners, or a file
+/// that is being written through a mount.
 pub(super) fn is_hidden(key: &str) -> bool {
     let name = key.rsplit('/').next().unwrap_or_default();
     name == OWNERS_TABLE
@@ -164,7 +167,8 @@ pub(crate) fn if_present<T>(result: Result<T, TransferError>) -> Result<Option<T
     }
 }
 
-/// Turns the failure of a server-side copy into `None`, if transferring the file may still work.
+/// Turns an error into `None` if the object is missing or changed, or if the store refuses the request. Callers then
+/// fall back, as from a server-side copy to a transfer. Throttling stays an error.
 pub(super) fn if_possible<T>(result: Result<T, TransferError>) -> Result<Option<T>, TransferError> {
     match result {
         Err(error) if error.is_throttled() => Err(error),

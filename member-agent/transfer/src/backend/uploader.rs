@@ -32,7 +32,7 @@ impl Uploader {
         Self { backend, path, file, attributes, part_size, id: None, receipts: Vec::new() }
     }
 
-    /// A multiple of 1 MiB.
+    /// Returns the size in bytes of each part but the last. It is a multiple of 1 MiB.
     pub fn part_size(&self) -> u64 {
         self.part_size
     }
@@ -41,7 +41,7 @@ impl Uploader {
         self.receipts.len() as u64
     }
 
-    /// The id of the multipart upload, which the first call starts.
+    /// Starts the multipart upload unless it has begun already, and returns its id.
     pub async fn begin(&mut self) -> Result<String, TransferError> {
         if let Some(id) = &self.id {
             return Ok(id.clone());
@@ -62,7 +62,8 @@ impl Uploader {
         Ok(())
     }
 
-    /// Sends the `rest`, which is at most a part, and makes the file appear.
+    /// Sends `rest`, the final bytes of at most one part, and completes the file. If no multipart upload has begun, the
+    /// file is written in one request.
     pub async fn finish(&mut self, rest: Bytes) -> Result<Written, TransferError> {
         let Some(id) = self.id.clone() else {
             return self.backend.put(&self.path, &self.file, &self.attributes, rest).await;
@@ -78,8 +79,8 @@ impl Uploader {
         self.backend.abort(&self.path, id).await
     }
 
-    /// Uploads what `read` returns for an offset and a length, up to `at_once` parts at a time. A failure aborts the
-    /// upload.
+    /// Uploads the whole file, with up to `at_once` parts in flight. `read(offset, length)` supplies the data. A
+    /// failure aborts the upload.
     pub async fn run<F>(mut self, at_once: usize, read: impl Fn(u64, u64) -> F) -> Result<Written, TransferError>
     where
         F: Future<Output = Result<Bytes, TransferError>>,

@@ -4,10 +4,11 @@
 //! journal therefore holds a placeholder until the id is known. Aborting the placeholder searches for the uploads of
 //! that key.
 
-/// Stands for an upload that may have been begun. Such an upload has no parts, which distinguishes it from an upload
-/// that another writer is working on.
+/// The placeholder id of a multipart upload that may have begun before its real id was recorded. Such an upload has no
+/// parts, unlike one that another writer is working on.
 pub const UNRECORDED_UPLOAD: &str = "unrecorded";
-/// Stands for the upload that a copy inside the store may have begun, and filled with parts.
+/// The placeholder id of a multipart upload that a server-side copy may have begun. Such an upload may have parts.
 pub const UNRECORDED_COPY: &str = "unrecorded-copy";
-/// No store needs an upload to copy an object of up to this size (OSS, CopyObject).
+/// The largest object that every store can copy server-side without a multipart upload. The limit is that of OSS's
+/// CopyObject.
 pub const MAX_COPY_WITHOUT_PARTS: u64 = 1 << 30;

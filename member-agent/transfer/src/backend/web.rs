@@ -56,7 +56,7 @@ struct Version {
 }
 
 impl Version {
-    /// ETag, or time, and size.
+    /// Builds the version tag: the ETag, or the modification time if there is none, followed by the size.
     fn tag(&self) -> Tag {
         match &self.etag {
             Some(etag) => Tag(format!("{etag} {}", self.size)),
@@ -65,7 +65,7 @@ impl Version {
     }
 }
 
-/// The ETag of a tag, if it has one.
+/// Extracts the quoted ETag from a version tag. Returns `None` if the tag was built from a modification time.
 fn etag_of(tag: &Tag) -> Option<&str> {
     tag.0.rsplit_once(' ').map(|(etag, _)| etag).filter(|etag| etag.starts_with('"'))
 }
@@ -115,7 +115,8 @@ impl Web {
         })
     }
 
-    /// The file's name, if the location is one file.
+    /// Returns the file's name if the location is a single file. A URL without a final `/` is still a directory if the
+    /// server redirects it to one; the first call checks that.
     async fn single_file(&self) -> Result<Option<&RelativePath>, TransferError> {
         let Some(name) = &self.single else { return Ok(None) };
         let ask = || async {
@@ -153,7 +154,7 @@ impl Web {
         result.map(Some)
     }
 
-    /// Waits for the next step of a request: its answer, or a chunk of the body.
+    /// Waits, with a timeout, for the next step of a request: its response headers, or a chunk of the body.
     async fn step<T>(
         &self,
         op: &'static str,
@@ -193,6 +194,7 @@ impl Web {
         TransferError::Server { op, backend, path, status: 200, code }
     }
 
+    /// Converts a network failure to a retryable error, without the request's URL.
     fn broken(&self, op: &'static str, error: reqwest::Error) -> TransferError {
         TransferError::Unreachable { op, backend: self.name.clone(), why: innermost(&error.without_url()) }
     }
@@ -293,7 +295,11 @@ impl Web {
         for IndexEntry { name, is_directory } in entries(&url, &String::from_utf8_lossy(&page)) {
             let full = if directory.is_root() { name } else { format!("{directory}/{name}") };
             let path = RelativePath::parse(&full).map_err(|error| self.bad_entry(&full, error.to_string()))?;
-            if is_directory { &mut directories } else { &mut files }.push(path);
+            if is_directory {
+                directories.push(path);
+            } else {
+                files.push(path);
+            }
         }
         Ok((directories, files))
     }
@@ -311,6 +317,7 @@ fn entries(page: &Url, html: &str) -> std::collections::BTreeSet<IndexEntry> {
     let mut found = std::collections::BTreeSet::new();
     let lower = html.to_ascii_lowercase();
     let mut at = 0;
+    // Find each quoted `href` value, in upper or lower case, and resolve it against the page.
     while let Some(start) = lower[at..].find("href=").map(|start| at + start + "href=".len()) {
         at = start;
         let Some(quote) = html[start..].chars().next().filter(|quote| matches!(quote, '"' | '\'')) else { continue };
@@ -318,6 +325,8 @@ fn entries(page: &Url, html: &str) -> std::collections::BTreeSet<IndexEntry> {
         at = end;
         let link = html[start + 1..end].replace("&amp;", "&").replace("&#39;", "'").replace("&quot;", "\"");
         let Ok(target) = page.join(&link) else { continue };
+
+        // Keep only a link to a direct child of the page, on the same server.
         let below = target.path().strip_prefix(page.path()).unwrap_or_default();
         let name = decoded(below.trim_end_matches('/'));
         let is_plain_link = target.origin() == page.origin() && target.query().is_none() && target.fragment().is_none();
@@ -357,6 +366,7 @@ impl Source for Web {
         }
     }
 
+    /// Lists the single file, or follows the index pages and requests the headers of each file that they link to.
     async fn list(&self, _: Detail, found: mpsc::Sender<Found>) -> Result<(), TransferError> {
         let list = |found: mpsc::Sender<Found>| async move {
             if let Some(file) = self.single_file().await? {
@@ -399,6 +409,8 @@ impl Source for Web {
         self.stat_entry(path).await
     }
 
+    /// Reads a range, with retries. It checks the response's range, version and length, because servers may ignore
+    /// `Range` and `If-Match`.
     async fn read(
         &self,
         path: &RelativePath,
@@ -421,6 +433,7 @@ impl Source for Web {
         let shown = path.as_str();
         retried(|| async {
             let answer = self.send(op, shown, Method::GET, &url, &headers).await?;
+            // Find the size of the whole file, and check that the response begins at `offset`.
             let size = match answer.status() {
                 // A range past the end reads as empty, unless the file has shrunk, which changes its version token.
                 StatusCode::RANGE_NOT_SATISFIABLE => {

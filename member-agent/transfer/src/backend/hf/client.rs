@@ -22,9 +22,9 @@ use crate::backend::transport::http::{REQUEST_LIMIT, client_of};
 
 const DEFAULT_ENDPOINT: &str = "https://huggingface.co";
 const MAX_REDIRECTS: usize = 10;
-/// The Hub counts requests in windows of five minutes.
+/// The longest wait for a rate limit. The Hugging Face Hub counts requests in windows of five minutes.
 const MAX_WAIT: Duration = Duration::from_secs(300);
-/// The longest answer of the API, and the largest file from a server that ignores a range.
+/// The most bytes in a response of the API, and in a whole file from a server that ignores the requested range.
 const MAX_WHOLE: u64 = 64 << 20;
 
 /// The kind of response that a request asks for.
@@ -32,7 +32,7 @@ const MAX_WHOLE: u64 = 64 << 20;
 pub(super) enum Want {
     Json,
     Headers,
-    /// An offset, and a length of at least 1.
+    /// A range of a file: its offset, and its length in bytes, which is at least 1.
     Range(u64, u64),
 }
 
@@ -57,6 +57,8 @@ pub(super) struct Client {
 }
 
 impl Client {
+    /// Creates a client from the options `endpoint` and `token`. The endpoint defaults to `HF_ENDPOINT`, and then to
+    /// huggingface.co. `repository` is the name to use in errors.
     pub(super) fn new(location: &Location, repository: String) -> Result<Self, TransferError> {
         let (from, endpoint) = match location.option("endpoint") {
             Some(endpoint) => ("option `endpoint`", Some(endpoint.to_owned())),
@@ -110,6 +112,7 @@ impl Client {
             let own_etag = if is_at_hub && reply.status.is_success() { reply.header("etag") } else { None };
             etag = etag.or_else(|| reply.header("x-linked-etag").or(own_etag).map(str::to_owned));
             linked_size = linked_size.or_else(|| reply.header("x-linked-size")?.parse().ok());
+            // A request for headers need not follow a redirect that already has the ETag and the size.
             let is_described = want == Want::Headers && etag.is_some() && linked_size.is_some();
             if !reply.status.is_redirection() || is_described {
                 return Ok(Answer { reply, url, etag, linked_size });
@@ -119,7 +122,8 @@ impl Client {
         Err(self.connection.malformed(op, path, "too many redirects"))
     }
 
-    /// The target of a redirect or a link.
+    /// Resolves `to`, the target of a redirect or link, against `from`. Fails unless the result is an HTTP(S) URL, and
+    /// if it downgrades HTTPS to HTTP.
     pub(super) fn follow(&self, op: &'static str, path: &str, from: &Url, to: &str) -> Result<Url, TransferError> {
         let target = from.join(to).ok().filter(|to| is_http(to) && (to.scheme() == "https" || from.scheme() == "http"));
         target.ok_or_else(|| self.connection.malformed(op, path, "a link that is not a URL, or that gives up TLS"))
@@ -147,13 +151,13 @@ impl Client {
         if is_at_hub && let Some(authorization) = &self.authorization {
             request = request.header(AUTHORIZATION, authorization);
         }
-        let mut most = MAX_WHOLE;
+        let mut max_bytes = MAX_WHOLE;
         if let Want::Range(offset, length) = want {
             request = request.header(RANGE, format!("bytes={offset}-{}", offset.saturating_add(length - 1)));
-            most = most.max(length);
+            max_bytes = max_bytes.max(length);
         }
         let request = request.body(Bytes::new()).map_err(|_| self.connection.malformed(op, path, "an invalid link"))?;
-        let reply = self.connection.transmit(op, path, request, REQUEST_LIMIT, Expected::AtMost(most)).await?;
+        let reply = self.connection.transmit(op, path, request, REQUEST_LIMIT, Expected::AtMost(max_bytes)).await?;
         if reply.status.as_u16() < 400 || reply.status == StatusCode::RANGE_NOT_SATISFIABLE {
             return Ok(reply);
         }

@@ -17,10 +17,10 @@ use crate::backend::transport::http::retried;
 use crate::backend::types::is_hex;
 
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
-/// Files whose signed links are remembered.
+/// How many signed download links are cached.
 const LINKS: usize = 256;
 
-/// The contents of a file.
+/// Identifies the contents of a file by their hash and size.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Blob {
     /// The SHA-256 of a large file, or the id of a Git blob.
@@ -31,12 +31,13 @@ pub(super) struct Blob {
 #[derive(Deserialize)]
 pub(super) struct Commit {
     pub(super) sha: String,
-    /// `false`, `"auto"` or `"manual"`.
+    /// Whether users must accept terms to read the repository: `false`, or `"auto"` or `"manual"` if they must.
     #[serde(default)]
     gated: serde_json::Value,
 }
 
 impl Commit {
+    /// Whether users must accept the repository's terms before they can read its files.
     pub(super) fn is_gated(&self) -> bool {
         self.gated.is_string() || self.gated == true
     }
@@ -68,7 +69,8 @@ pub(super) struct Pages<'a> {
 }
 
 impl Pages<'_> {
-    /// The files of the next page. Git has no empty directories, so the files imply them all.
+    /// Fetches the next page and returns its files, or `None` after the last page. Directories are left out: Git has no
+    /// empty ones, so the files imply them all.
     pub(super) async fn next(&mut self) -> Result<Option<Vec<(String, Blob)>>, TransferError> {
         let (Some(url), client) = (self.next.take(), &self.repository.client) else { return Ok(None) };
         let (entries, answer) = self.repository.json::<Vec<TreeEntry>>(&url).await?;
@@ -120,6 +122,7 @@ impl Repository {
         url
     }
 
+    /// Fetches and parses a JSON response of the API, with retries. Also returns the raw response, for its headers.
     async fn json<T: DeserializeOwned>(&self, url: &Url) -> Result<(T, Answer), TransferError> {
         let answer = retried(|| self.client.ask("list", "", url, Want::Json)).await?;
         let unexpected =
@@ -165,7 +168,7 @@ impl Repository {
         Err(TransferError::NotFound { op: "stat", backend: self.name().to_owned(), path: path.to_owned() })
     }
 
-    /// Reads a range of what a path has at a revision.
+    /// Reads a range of the file at `path` at a revision, and returns it with the id and size of the file.
     pub(super) async fn read(
         &self,
         revision: &str,
@@ -185,8 +188,8 @@ impl Repository {
         Ok((blob, data))
     }
 
-    /// Reads a part of a large file through its signed link. If this returns `None`, call [`Self::read`], which returns
-    /// the bytes or the error.
+    /// Reads a part of a large file through its cached signed link. Returns `None` if that is not possible or fails;
+    /// then call [`Self::read`], which returns the bytes or the error.
     pub(super) async fn read_part(
         &self,
         revision: &str,
@@ -195,6 +198,7 @@ impl Repository {
         offset: u64,
         length: u64,
     ) -> Option<Bytes> {
+        // Only Git LFS files, whose id is a SHA-256, have links. A link pays off only if the file is read in parts.
         if !is_hex(&blob.id, 64) || !(1..blob.size).contains(&length) {
             return None;
         }
@@ -207,6 +211,7 @@ impl Repository {
                 Err(_) => drop(self.links.remove(&key)),
             }
         }
+        // Remember that this file has no working link.
         self.links.insert(key, None);
         None
     }

@@ -5,13 +5,15 @@ use std::io;
 use std::path::Path;
 
 const ATTRIBUTE: &str = "system.posix_acl_access";
-/// The attribute is a version number and entries of tag, rights and id, in little endian (`linux/posix_acl_xattr.h`).
+/// The size of the version number that starts an ACL attribute. Entries of tag, rights and id follow it, in little
+/// endian (`linux/posix_acl_xattr.h`).
 const HEADER_BYTES: usize = 4;
 const ENTRY_BYTES: usize = 8;
 const OWNING_GROUP: [u8; 2] = [4, 0];
 const GROUP_BITS: u32 = 0o070;
 
-/// The `mode` of a file or directory, with the rights that its owning group really has.
+/// Returns `mode` with its group bits reduced to what the file's ACL grants the owning group. Without an ACL, `mode` is
+/// unchanged.
 pub(super) fn narrowed(path: &Path, mode: u32) -> io::Result<u32> {
     if mode & GROUP_BITS == 0 {
         return Ok(mode);

@@ -40,7 +40,8 @@ impl AsFd for Directory {
     }
 }
 
-/// Turns "there is no such entry in the tree" into `None`. What lies behind a symlink is not in the tree.
+/// Turns the errors that mean "no such entry" into `None`. That includes a path through a symlink, whose target does
+/// not count as part of the tree.
 pub(super) fn if_inside<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     match result {
         Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => Ok(None),
@@ -49,24 +50,25 @@ pub(super) fn if_inside<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     }
 }
 
-/// Runs a call that changes `directories`. Those that are read-only are writable for their owner during the call.
-fn changing<T>(directories: &[&Directory], call: impl Fn() -> nix::Result<T>) -> io::Result<T> {
+/// Runs a call that changes `directories`. If access is denied, makes the read-only ones writable for their owner,
+/// repeats the call, and restores their modes.
+fn with_write_permission<T>(directories: &[&Directory], call: impl Fn() -> nix::Result<T>) -> io::Result<T> {
     match call() {
         Err(Errno::EACCES) => {}
         done => return Ok(done?),
     }
     let _modes = MODES.locked();
-    let mut opened = Vec::new();
+    let mut made_writable = Vec::new();
     for Directory(directory) in directories {
         if let Ok(before) = directory.metadata()
             && before.mode() & 0o200 == 0
             && directory.set_permissions(Permissions::from_mode(before.mode() | 0o200)).is_ok()
         {
-            opened.push((directory, before.permissions()));
+            made_writable.push((directory, before.permissions()));
         }
     }
     let done = call();
-    opened.into_iter().try_for_each(|(directory, before)| directory.set_permissions(before))?;
+    made_writable.into_iter().try_for_each(|(directory, before)| directory.set_permissions(before))?;
     Ok(done?)
 }
 
@@ -81,7 +83,7 @@ impl Directory {
         };
         path.components().try_fold(Self(top.into()), |at, name| match at.entry(name, OFlag::O_DIRECTORY) {
             Err(error) if create && error.kind() == ErrorKind::NotFound => {
-                match changing(&[&at], || mkdirat(&at.0, name, Mode::from_bits_truncate(0o777))) {
+                match with_write_permission(&[&at], || mkdirat(&at.0, name, Mode::from_bits_truncate(0o777))) {
                     Err(error) if error.kind() != ErrorKind::AlreadyExists => Err(error),
                     _ => at.entry(name, OFlag::O_DIRECTORY).map(Self),
                 }
@@ -90,17 +92,20 @@ impl Directory {
         })
     }
 
-    /// Opens the directory that holds `path`, and returns the name in it.
+    /// Opens the parent directory of `path`, and returns it with the last component of `path`. With `create`, missing
+    /// directories are made.
     pub(super) fn holding<'a>(root: &Path, path: &'a RelativePath, create: bool) -> io::Result<(Self, &'a str)> {
         let (parent, name) = path.parent().zip(path.name()).ok_or(ErrorKind::InvalidInput)?;
         Ok((Self::open(root, &parent, create)?, name))
     }
 
+    /// Opens an entry of this directory with `flags`. It follows no link, and does not block on a FIFO.
     pub(super) fn entry(&self, name: &str, flags: OFlag) -> io::Result<FsFile> {
         let flags = flags | OFlag::O_NOFOLLOW | OFlag::O_NONBLOCK | OFlag::O_CLOEXEC;
         Ok(openat(&self.0, name, flags, Mode::empty())?.into())
     }
 
+    /// Returns the metadata of an entry without following a link, or `None` if there is no such entry.
     pub(super) fn metadata(&self, name: &str) -> io::Result<Option<Metadata>> {
         if_inside(self.entry(name, OFlag::O_PATH).and_then(|entry| entry.metadata()))
     }
@@ -118,7 +123,9 @@ impl Directory {
     /// Creates a sparse file of `size` bytes that only its owner can open.
     pub(super) fn create(&self, name: &str, size: u64) -> io::Result<FsFile> {
         let flags = OFlag::O_RDWR | OFlag::O_CREAT | OFlag::O_EXCL | OFlag::O_CLOEXEC;
-        let file = FsFile::from(changing(&[self], || openat(&self.0, name, flags, Mode::S_IRUSR | Mode::S_IWUSR))?);
+        let file = FsFile::from(with_write_permission(&[self], || {
+            openat(&self.0, name, flags, Mode::S_IRUSR | Mode::S_IWUSR)
+        })?);
         if size > 0 {
             file.set_len(size)?;
         }
@@ -126,19 +133,19 @@ impl Directory {
     }
 
     pub(super) fn symlink(&self, name: &str, target: &str) -> io::Result<()> {
-        changing(&[self], || symlinkat(target, &self.0, name))
+        with_write_permission(&[self], || symlinkat(target, &self.0, name))
     }
 
     /// Removes a file, a link or an empty directory, if it is there.
     pub(super) fn remove(&self, name: &str) -> io::Result<()> {
         let Some(found) = self.metadata(name)? else { return Ok(()) };
         let kind = if found.is_dir() { UnlinkatFlags::RemoveDir } else { UnlinkatFlags::NoRemoveDir };
-        if_inside(changing(&[self], || unlinkat(&self.0, name, kind))).map(drop)
+        if_inside(with_write_permission(&[self], || unlinkat(&self.0, name, kind))).map(drop)
     }
 
-    /// Removes an entry that is no directory, if it is there.
+    /// Removes an entry other than a directory. Succeeds if it does not exist.
     pub(super) fn unlink(&self, name: &OsStr) -> io::Result<()> {
-        if_inside(changing(&[self], || unlinkat(&self.0, name, UnlinkatFlags::NoRemoveDir))).map(drop)
+        if_inside(with_write_permission(&[self], || unlinkat(&self.0, name, UnlinkatFlags::NoRemoveDir))).map(drop)
     }
 
     /// Moves the entry `old` of the directory `from` into this directory as `new`. If that replaces a file, the moved
@@ -154,11 +161,11 @@ impl Directory {
             Some(_) => file.unwrap_or(&from.0).sync_all()?,
             None => {}
         }
-        changing(&[from, self], || renameat(&from.0, old, &self.0, new))
+        with_write_permission(&[from, self], || renameat(&from.0, old, &self.0, new))
     }
 }
 
-/// The directory into which a thread has written last.
+/// Caches the directory that a thread last wrote to, so that it need not be opened again for each file.
 #[derive(Default)]
 pub(super) struct OpenDirectory {
     /// The root of its tree, its path there, and the directory itself.
@@ -167,12 +174,17 @@ pub(super) struct OpenDirectory {
 }
 
 impl OpenDirectory {
-    /// Opens or makes the directory that holds `path` in the tree at `root`, and returns the name in it.
+    /// Returns the parent directory of `path` in the tree at `root`, and the last component of `path`. The cached
+    /// directory is reused if possible; otherwise it is opened or created.
     pub(super) fn holding<'a>(&mut self, root: &Path, path: &'a RelativePath) -> io::Result<(&Directory, &'a str)> {
         let (parent, name) = path.parent().zip(path.name()).ok_or(ErrorKind::InvalidInput)?;
         self.uses += 1;
         let open = match self.last.take() {
-            Some(last) if last.0.as_os_str() == root && last.1 == parent && self.uses < FILES_PER_LOOKUP => last,
+            Some((last_root, last_parent, directory))
+                if last_root.as_os_str() == root && last_parent == parent && self.uses < FILES_PER_LOOKUP =>
+            {
+                (last_root, last_parent, directory)
+            }
             _ => {
                 self.uses = 0;
                 let directory = Directory::open(root, &parent, true)?;
@@ -183,7 +195,8 @@ impl OpenDirectory {
     }
 }
 
-/// Opens the regular file at `path` if it is the version `tag`.
+/// Opens the regular file at `path`, and returns its directory, its name and the open file. Returns `None` if it is
+/// missing or is not the version `tag`.
 fn open_version<'a>(
     root: &Path,
     path: &'a RelativePath,
@@ -250,12 +263,14 @@ pub(super) fn rename(
         }
         return Ok(None);
     }
+    // Another program may have replaced the file between the check of its version and the rename.
     let is_same = target.metadata(new)?.is_some_and(|moved| is_same_file(&moved, &found));
     is_same.then(|| write::finish(&opened, file, true).map(|tag| Written { tag, checked: true })).transpose()
 }
 
-/// Links the version `tag` of `from` into another tree. Returns false if that is not possible, or if the file has further
-/// names, through which it could still be written.
+/// Makes `to`, below `root`, a hard link to the version `tag` of `from`, below `from_root`. Returns whether it did.
+///
+/// A file that already has other hard links is not linked, because it could still be written through them.
 pub(super) fn hard_link(
     from_root: &Path,
     from: &RelativePath,

@@ -17,7 +17,7 @@ use crate::backend::selector::Selector;
 use crate::backend::skipped::SkipLog;
 use crate::backend::types::{PROBE, TEMPORARY, Tag, is_hex};
 
-/// The error for a link that leaves its boundary, as in `openat2`.
+/// The error kind for a link that leads out of the permitted directory. `openat2` uses the same one.
 pub(super) const OUTSIDE: io::ErrorKind = io::ErrorKind::CrossesDevices;
 
 #[derive(Clone)]
@@ -42,18 +42,18 @@ pub(super) struct Inner {
 #[derive(Clone, Default)]
 pub(super) struct View {
     pub(super) selector: Selector,
-    /// Links are followed, as long as they lead to somewhere below this directory.
+    /// If set, links are followed, as long as they lead to somewhere below this directory.
     pub(super) follows_links_within: Option<PathBuf>,
     /// Whether unreadable entries are recorded for the listing's receiver. Otherwise an unreadable directory fails the
     /// listing.
     pub(super) reports_unreadable: bool,
     /// Whether unreadable entries are failures even if unsupported ones are skipped. Protected paths are still skipped.
     pub(super) needs_readable: bool,
-    /// Modes show the owning group's rights instead of an ACL's mask.
+    /// Whether modes show the owning group's rights instead of an ACL's mask.
     pub(super) reads_acls: bool,
-    /// Links that are absolute or leave the tree are listed like any other.
+    /// Whether links that are absolute or leave the tree are listed like any other.
     pub(super) keeps_links: bool,
-    /// Listings report what a copy of their entries loses.
+    /// Whether listings report the hard links, ACLs and extended attributes that a copy would lose.
     pub(super) reports_losses: bool,
     /// The protected paths that a path of the tree could lead to.
     pub(super) protected: Protected,
@@ -62,6 +62,7 @@ pub(super) struct View {
 }
 
 impl Inner {
+    /// Returns the path on disk of an entry. If the source is a single file, its only entry maps to the root itself.
     pub(super) fn full(&self, path: &RelativePath) -> PathBuf {
         let is_own_name = match &self.file_name {
             Some(name) => name == path,
@@ -82,7 +83,11 @@ impl Inner {
         (self.visible.is_none() && metadata.ok()?.is_file()).then_some(name)
     }
 
-    /// Calls `access` with a directory and the path below it that `full` stands for. `access` must follow no link.
+    /// Calls `access` with a base directory and a path below it, unless `full` is protected or outside the granted
+    /// folders. `access` must follow no link.
+    ///
+    /// If this backend follows links, `access` receives the boundary for links and the resolved `full`. Otherwise it
+    /// receives the root and `full` unchanged.
     pub(super) fn resolved<T>(&self, full: &Path, access: impl FnOnce(&Path, &Path) -> io::Result<T>) -> io::Result<T> {
         let access = |directory: &Path, path: &Path| {
             if self.view.protected.covers(path) {
@@ -121,6 +126,7 @@ impl Inner {
         self.view.protected.overlap(&self.root.join(path.as_str())).map_or(Ok(()), |_| Err(self.reserved(path)))
     }
 
+    /// Builds the error that refuses a protected path.
     fn reserved(&self, path: &RelativePath) -> TransferError {
         let name = path.as_str().escape_debug().to_string();
         TransferError::BadEntry { backend: self.name.clone(), name, why: protected::REASON.to_owned() }
@@ -136,7 +142,7 @@ pub fn temporary_name() -> String {
     format!("{TEMPORARY}{:032x}", rand::random::<u128>())
 }
 
-/// Whether a name is that of an unfinished file or of a probe.
+/// Whether Fluvial made this name, either for an unfinished file or for a file that tests write access.
 pub fn is_temporary(name: &str) -> bool {
     let probe = name.strip_prefix(PROBE).and_then(|id| id.split_once('-'));
     probe.is_some_and(|(process, id)| process.parse::<u32>().is_ok() && is_hex(id, 8))
@@ -149,12 +155,14 @@ pub(super) fn tag_of(metadata: &Metadata) -> Tag {
     Tag(format!("{}-{}-{ctime}-{}", metadata.len(), mtime_of(metadata), metadata.ino()))
 }
 
-/// Nanoseconds since the epoch; times beyond the years 1677 to 2262 are moved to the nearest that fits.
+/// Returns the modification time in nanoseconds since the epoch, clamped to the years 1677 to 2262, which an `i64` can
+/// hold.
 pub(super) fn mtime_of(metadata: &Metadata) -> i64 {
     metadata.mtime().saturating_mul(1_000_000_000).saturating_add(metadata.mtime_nsec())
 }
 
-/// Reads a range. A hole at its start is left zero without a read.
+/// Reads up to `length` bytes from `offset`. In a sparse file, a hole at the start of the range is returned as zeros
+/// without being read.
 pub(super) fn read_range(file: &FsFile, offset: u64, length: u64) -> io::Result<Vec<u8>> {
     let metadata = file.metadata()?;
     let end = metadata.len().min(offset.saturating_add(length));
@@ -171,6 +179,7 @@ pub(super) fn read_range(file: &FsFile, offset: u64, length: u64) -> io::Result<
     Ok(buffer)
 }
 
+/// Whether a file occupies less disk space than its length. `blocks` counts units of 512 bytes.
 pub(super) fn is_sparse(metadata: &Metadata) -> bool {
     metadata.blocks() * 512 < metadata.len()
 }

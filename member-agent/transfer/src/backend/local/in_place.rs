@@ -39,7 +39,7 @@ use crate::backend::temporaries::Temporaries;
 use crate::backend::types::{Detail, Found, PartLimits, Tag, TargetState, Written};
 use crate::backend::{Download, Reader, StorageBackend, advice, skipped};
 
-/// A directory as a target that is always visible.
+/// A target directory that is written directly, so that others see each file as soon as it is complete.
 pub(crate) struct InPlace {
     tree: LocalBackend,
     temporaries: Temporaries,
@@ -56,7 +56,7 @@ impl InPlace {
         Self { tree: tree.protecting(), temporaries: Temporaries::default(), writers: Writers::default() }
     }
 
-    /// Runs a blocking call with the root and `path`.
+    /// Runs `call` with the root and `path` on a blocking thread, unless the path is protected.
     async fn run<T: Send + 'static>(
         &self,
         op: &'static str,
@@ -99,7 +99,8 @@ impl InPlace {
     }
 }
 
-/// Calls `fill` with the directory of `path`, a new temporary name and the final one. A failure leaves no temporary file.
+/// Calls `fill` with the parent directory of `path`, a new temporary name, and the final name. If `fill` fails, the
+/// temporary file is removed.
 fn with_temporary<T>(
     root: &Path,
     path: &RelativePath,
@@ -109,6 +110,7 @@ fn with_temporary<T>(
     with_temporary_in(&directory, |temporary| fill(&directory, temporary, name))
 }
 
+/// Calls `fill` with a new temporary name for a file in `directory`. If `fill` fails, that file is removed.
 fn with_temporary_in<T>(directory: &Directory, fill: impl FnOnce(&str) -> io::Result<T>) -> io::Result<T> {
     let temporary = temporary_name();
     // If the removal fails too, the next pass removes the leftover file.
@@ -131,7 +133,7 @@ fn write_whole(
     })
 }
 
-/// Gives a written file its mode, time and name.
+/// Sets the mode and time of the written file `out`, renames it from `temporary` to `name`, and returns its tag.
 fn publish(directory: &Directory, temporary: &str, name: &str, out: &FsFile, file: &File) -> io::Result<Tag> {
     write::finish(out, file, true)?;
     directory.move_in(directory, temporary, name, Some(out))?;
@@ -139,7 +141,8 @@ fn publish(directory: &Directory, temporary: &str, name: &str, out: &FsFile, fil
     Ok(tag_of(&out.metadata()?))
 }
 
-/// Opens the file of an upload, unless something else has been put in its place.
+/// Opens the temporary file of a multipart upload, whose name is the id `upload`. Fails with `NotFound` unless it is a
+/// regular file without other hard links.
 fn open_upload(directory: &Directory, upload: &str) -> io::Result<FsFile> {
     if !is_temporary(upload) {
         return Err(ErrorKind::NotFound.into());
@@ -292,6 +295,7 @@ impl StorageBackend for InPlace {
     ) -> Result<Written, TransferError> {
         self.tree.inner.check_replaceable(path)?;
         let file = *file;
+        // A caller with its own blocking thread writes there. Other callers hand the file to the writer threads.
         if has_own_thread() {
             let write = move |root: &Path, path: &RelativePath| {
                 with_directory_of_series(|open| write_whole(open, root, path, &file, &data))
@@ -305,7 +309,7 @@ impl StorageBackend for InPlace {
         let under_way = inner.calls.begin();
         let written = self.writers.run(move |open| {
             let _under_way = under_way;
-            // The directory may have been removed since the last file.
+            // The cached directory may have been removed since the last file. If so, open it again and retry once.
             write_whole(open, &root, &below, &file, &data).or_else(|error| {
                 *open = OpenDirectory::default();
                 if error.kind() == ErrorKind::NotFound {
@@ -321,6 +325,8 @@ impl StorageBackend for InPlace {
             .map_err(|error| self.refusal("write", path, inner.failed("write", path.as_str(), error)))
     }
 
+    /// Copies the file if `from` has it on this machine. Returns `None` if it does not, or if the source differs from
+    /// the version `tag` before or after the copy.
     async fn copy_server_side(
         &self,
         path: &RelativePath,

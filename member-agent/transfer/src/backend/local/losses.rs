@@ -10,14 +10,14 @@ use std::path::Path;
 use fluvial_base::file_report::{FileReason, ReportedFile};
 use fluvial_base::manifest::RelativePath;
 
-/// How many files with several names are remembered. Further ones are reported even if their other names are outside the
-/// tree.
+/// How many files with several hard links a walk remembers. Further ones are reported even if their other links are
+/// outside the tree.
 const MAX_REMEMBERED: usize = 100_000;
 const HARD_LINK: &str = "it is a hard link, and each of its names becomes a separate file";
 const ACL: &str = "its ACL is left out";
 const ATTRIBUTES: &str = "its extended attributes are left out";
 
-/// What one walk remembers.
+/// The hard-linked files that one directory walk has seen, for reporting the metadata that a copy loses.
 #[derive(Default)]
 pub(super) struct Losses {
     /// The files with several hard links, by device and inode. The value is the report's row for the first name, which
@@ -26,11 +26,16 @@ pub(super) struct Losses {
 }
 
 impl Losses {
+    /// Returns the report's row for the ACL and extended attributes that a copy of this directory loses, if it has any.
     pub(super) fn of_directory(path: &RelativePath, full: &Path) -> Option<ReportedFile> {
         row(path, &lost_attributes(full))
     }
 
-    /// The rows for a file, and for an earlier name of the same file. A later row of a path replaces an earlier one.
+    /// Returns the report's rows for the metadata that a copy of this file loses. A later row for a path replaces an
+    /// earlier one.
+    ///
+    /// A hard link is reported only when a second name of the file is found. The result then includes the row for the
+    /// first name.
     pub(super) fn of_file(&mut self, path: &RelativePath, full: &Path, metadata: &Metadata) -> Vec<ReportedFile> {
         let lost = lost_attributes(full);
         if metadata.nlink() < 2 {
@@ -49,6 +54,7 @@ impl Losses {
     }
 }
 
+/// Builds the report's row that lists the `lost` metadata of a path, or returns `None` if nothing is lost.
 fn row(path: &RelativePath, lost: &[&str]) -> Option<ReportedFile> {
     (!lost.is_empty()).then(|| ReportedFile::new(path, FileReason::MetadataDropped, lost.join("; ")))
 }

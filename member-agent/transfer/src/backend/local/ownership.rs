@@ -55,6 +55,8 @@ pub(super) fn set(root: &Path, change: &OwnerChange) -> io::Result<Option<Tag>> 
         S_IFLNK => OFlag::O_PATH,
         _ => OFlag::O_RDONLY,
     };
+
+    // Open the entry, and check that it is the expected version and needs the change.
     let Some(directory) = if_inside(Directory::open(root, &parent, false))? else { return Ok(None) };
     let Some(entry) = if_inside(directory.entry(name, flags))? else { return Ok(None) };
     let found = entry.metadata()?;
@@ -68,6 +70,8 @@ pub(super) fn set(root: &Path, change: &OwnerChange) -> io::Result<Option<Tag>> 
     if kind != S_IFDIR && found.nlink() > 1 {
         return Err(unsupported("it has another hard link, which may be outside the copy; remove it".to_owned()));
     }
+
+    // Set the owner, then the mode and the time.
     let owner = format!("{}:{}", wanted.uid, wanted.gid);
     fchownat(&entry, "", Some(wanted.uid.into()), Some(wanted.gid.into()), AtFlags::AT_EMPTY_PATH).map_err(
         |error| {
@@ -84,6 +88,8 @@ pub(super) fn set(root: &Path, change: &OwnerChange) -> io::Result<Option<Tag>> 
         entry.set_permissions(Permissions::from_mode(wanted.mode & !S_IFMT))?;
         futimens(&entry, &TimeSpec::UTIME_OMIT, &time)?;
     }
+
+    // Some file systems ignore such changes without an error, so check what was stored.
     let stored = entry.metadata()?;
     if (stored.uid(), stored.gid(), stored.mode()) != (wanted.uid, wanted.gid, wanted.mode) {
         let has = format!("{}:{} with mode {:o}", stored.uid(), stored.gid(), stored.mode());

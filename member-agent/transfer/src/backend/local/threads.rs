@@ -17,14 +17,15 @@ tokio::task_local! {
     static SERIES: Series;
 }
 
-/// What the calls of one series share.
+/// The state that the blocking calls inside one `on_one_thread` share.
 struct Series {
     /// Cancelled when the caller of [`on_one_thread`] is dropped.
     dropped: CancellationToken,
     directory: RefCell<OpenDirectory>,
 }
 
-/// Runs a call on a blocking thread; when the runtime shuts down it counts as cancelled.
+/// Runs a call on a blocking thread, which is the current thread inside `on_one_thread`. Fails as cancelled if the
+/// runtime shuts down, or if the caller of `on_one_thread` was dropped.
 pub async fn blocking<T: Send + 'static>(
     call: impl FnOnce() -> Result<T, TransferError> + Send + 'static,
 ) -> Result<T, TransferError> {

@@ -28,13 +28,14 @@ use crate::backend::selector::Pass;
 use crate::backend::skipped;
 use crate::backend::types::{Found, Tag, check_link, check_link_target};
 
-/// The suffix of a prefix that stands for exactly one entry and everything below it. For any other prefix, all names in
-/// its directory must be read.
+/// Appended to a listing prefix to select exactly one entry and everything below it. That entry is looked up directly,
+/// whereas any other prefix needs a scan of its directory.
 pub(crate) const EXACT: &str = "/.";
-/// Entries that are sent together: waking the receiver costs more than listing a file.
+/// How many entries are sent as one batch, because waking the receiver costs more than listing a file.
 const BURST: usize = 512;
 
-/// Sends every entry of the backend except temporary files, which it returns; stops if the receiver is dropped.
+/// Sends every entry except temporary files to `found`, and returns those temporary files. Stops early if the receiver
+/// is dropped.
 pub(super) fn walk(inner: &Inner, found: &mpsc::Sender<Found>) -> Result<Vec<Found>, TransferError> {
     let mut walk = Walk::new(inner, found);
     let metadata = root_metadata(inner)?;
@@ -64,21 +65,27 @@ pub(super) fn walk_prefixes(
     if !has_entries || inner.view.selector.has_include() || inner.view.follows_links_within.is_some() {
         return Ok(false);
     }
-    // For each directory, the exact names and the name prefixes that are wanted in it.
+    // Group the prefixes by directory, into the exact names and the beginnings of names that are wanted there.
     let mut wanted = BTreeMap::<&str, (Vec<&str>, Vec<&str>)>::new();
     for prefix in prefixes {
         let exact = prefix.strip_suffix(EXACT);
         let path = exact.unwrap_or(prefix);
         let (directory, name) = path.rsplit_once('/').unwrap_or(("", path));
         let (names, starts) = wanted.entry(directory).or_default();
-        if exact.is_some() { names } else { starts }.push(name);
+        if exact.is_some() {
+            names.push(name);
+        } else {
+            starts.push(name);
+        }
     }
     let mut walk = Walk::new(inner, found);
     'directories: for (path, (names, starts)) in wanted {
+        // Descend to the directory, and list each directory on the way.
         let mut directory = RelativePath::root();
         for name in path.split_terminator('/') {
             let Ok(next) = directory.join(name) else { return Ok(false) };
-            // `look_up` queues an entry that is a directory. It is taken out again below, so that it is listed but not read.
+            // `look_up` queues a directory for reading. It is dequeued below, so that it is listed without its
+            // contents.
             let waiting = walk.open.len();
             if inner.view.selector.skips(next.as_str(), true) || !walk.look_up(&directory, &next)? {
                 continue 'directories;
@@ -92,6 +99,8 @@ pub(super) fn walk_prefixes(
             walk.list(entry)?;
             directory = next;
         }
+
+        // Look up the exact names, and scan the directory only if beginnings of names are wanted.
         for name in names {
             let Ok(path) = directory.join(name) else { return Ok(false) };
             walk.look_up(&directory, &path)?;
@@ -108,7 +117,8 @@ fn root_metadata(inner: &Inner) -> Result<Metadata, TransferError> {
     inner.resolved(&inner.root, |_, root| fs::metadata(root)).map_err(|error| inner.failed("list", "", error))
 }
 
-/// Opens a directory by its entry `.`, which fails if its names may be read but not looked up.
+/// Opens a directory for listing. It goes through the entry `.`, so that it also fails without search permission, which
+/// inspecting the entries needs.
 fn enter(directory: &Path) -> io::Result<ReadDir> {
     fs::read_dir(directory.join("."))
 }
@@ -145,7 +155,7 @@ impl<'a> Walk<'a> {
         }
     }
 
-    /// Walks the directories that have been found, and returns the temporary files.
+    /// Walks the queued directories and all that are below them, and returns the temporary files that were seen.
     fn finish(mut self) -> Result<Vec<Found>, TransferError> {
         let inner = self.inner;
         while let Some(directory) = self.open.pop()
@@ -185,7 +195,7 @@ impl<'a> Walk<'a> {
         }
     }
 
-    /// Visits the entries whose names begin with one of `starts`.
+    /// Visits those `entries` of `directory` whose names begin with one of `starts`.
     fn read(&mut self, directory: &RelativePath, entries: ReadDir, starts: &[&str]) -> Result<(), TransferError> {
         let inner = self.inner;
         let found = self.found;
@@ -232,6 +242,8 @@ impl<'a> Walk<'a> {
             inner.skipped.record(text, protected::REASON);
             return Ok(());
         }
+
+        // Check that the name is one that a dataset can hold.
         let path = match name.to_str().map(|name| directory.join(name)) {
             Some(Ok(path)) => path,
             Some(Err(error)) => return self.unsupported(&text, text.escape_debug(), error),
@@ -241,6 +253,8 @@ impl<'a> Walk<'a> {
                 return self.unsupported(&below(&escaped), shown, skipped::not_utf8(is_directory));
             }
         };
+
+        // Inspect the entry, or the target of a followed link.
         let metadata = if is_followed { self.follow(directory, full) } else { metadata() };
         let inspected = match metadata {
             Ok(metadata) => stat_entry("list", inner, &path, full, &metadata).map(|found| (found, metadata)),
@@ -322,15 +336,20 @@ impl<'a> Walk<'a> {
                 .is_err_and(|error| error.kind() == ErrorKind::PermissionDenied)
     }
 
+    /// Passes an entry through the location's filter, and queues what the filter selects for the receiver.
     fn list(&mut self, found: Found) -> Result<(), TransferError> {
         self.pass.offer(found).map(|entries| self.send(entries))
     }
 
-    /// Queues entries for the receiver, and keeps temporary files from it.
+    /// Queues entries for the receiver, and sends them once a batch is full. Temporary files are set aside instead.
     fn send(&mut self, entries: Vec<Found>) {
         for found in entries {
             let is_hidden = !found.entry.is_directory() && found.path.name().is_some_and(is_temporary);
-            if is_hidden { &mut self.temporary } else { &mut self.unsent }.push(found);
+            if is_hidden {
+                self.temporary.push(found);
+            } else {
+                self.unsent.push(found);
+            }
         }
         if self.unsent.len() >= BURST {
             self.flush();
@@ -339,11 +358,12 @@ impl<'a> Walk<'a> {
 
     fn flush(&mut self) {
         for entry in self.unsent.drain(..) {
-            // The loops end once the receiver is gone.
+            // A failed send is ignored, because the walk stops by itself when it sees that the receiver is gone.
             let _ = self.found.blocking_send(entry);
         }
     }
 
+    /// Whether a path is protected, either as it is written or after resolving its links.
     fn is_protected(&self, path: &RelativePath) -> bool {
         let full = self.inner.full(path);
         self.inner.view.protected.covers(&full) || self.inner.view.protected.covers(&protected::real_path(&full))

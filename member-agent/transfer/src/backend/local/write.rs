@@ -15,15 +15,17 @@ use crate::backend::types::{PROBE, Tag, written_mode};
 
 /// The receipt of a part that [`write_and_compare`] has written.
 pub(super) const COMPARED: &str = "compared";
-/// Runs of zeros of this size are not written: one block of the common file systems.
+/// The size in bytes of the all-zero blocks that are left as holes instead of being written. It is the block size of
+/// common file systems.
 const ZERO_RUN: usize = 4096;
-/// The largest single write. For writes of megabytes the page cache uses huge pages, which a virtual machine may first
-/// have to reclaim from its host.
+/// The most bytes in one write call. Larger writes make the page cache use huge pages, which a virtual machine may
+/// first have to reclaim from its host.
 const LONGEST_WRITE: usize = 256 << 10;
 /// Above this many files, one `syncfs` is cheaper than syncing each.
 const SYNC_EACH_LIMIT: usize = 4;
 
-/// Rejects paths through a symlink: an ancestor may have been replaced since listing.
+/// Fails if a directory between `root` and `full` is a symlink. One may have been replaced with a link since the
+/// listing.
 fn check_ancestors(root: &Path, full: &Path) -> io::Result<()> {
     let Ok(below) = full.strip_prefix(root) else { return Err(io::ErrorKind::InvalidInput.into()) };
     let mut at = root.to_owned();
@@ -122,7 +124,8 @@ fn create_directory(path: &Path) -> io::Result<()> {
     }
 }
 
-/// Like [`clear`], but leaves alone what lies behind a link.
+/// Removes a file, a link or an empty directory below `root`. Does nothing if it is missing, or if its path leads
+/// through a symlink.
 pub(super) fn remove_inside(root: &Path, full: &Path) -> io::Result<()> {
     match check_ancestors(root, full) {
         Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => Ok(()),
@@ -165,7 +168,8 @@ pub(super) fn initial_size(size: u64, data: &[u8]) -> u64 {
     if reaches_end { 0 } else { size }
 }
 
-/// Like [`write_sparse`], and then compares what the file has with the data. That reads the page cache and not the disk.
+/// Writes like [`write_sparse`], then reads the range back and fails if it differs. The read checks the page cache, not
+/// the disk.
 pub(super) fn write_and_compare(file: &FsFile, offset: u64, data: &[u8]) -> io::Result<()> {
     write_sparse(file, offset, data)?;
     let mut buffer = vec![0; data.len().min(LONGEST_WRITE)];
@@ -190,12 +194,13 @@ pub(super) fn evict(file: &FsFile) -> io::Result<()> {
 
 /// Writes data at `offset`, skipping whole runs of zeros, since the file starts out zero-filled.
 pub(super) fn write_sparse(file: &FsFile, offset: u64, data: &[u8]) -> io::Result<()> {
-    // Where the data that has not been written yet begins; `None` within a hole.
+    // The index in `data` at which the unwritten bytes begin; `None` while a hole is being skipped.
     let mut start = None;
     for (number, run) in data.chunks(ZERO_RUN).enumerate() {
         let at = number * ZERO_RUN;
         match (start, is_zero(run)) {
             (None, false) => start = Some(at),
+            // Write the pending bytes when a hole begins, or when they have reached the size of one write.
             (Some(from), is_hole) if is_hole || at - from >= LONGEST_WRITE => {
                 file.write_all_at(&data[from..at], offset + from as u64)?;
                 start = (!is_hole).then_some(at);
@@ -209,13 +214,14 @@ pub(super) fn write_sparse(file: &FsFile, offset: u64, data: &[u8]) -> io::Resul
     }
 }
 
-/// Compares the data with itself shifted by one byte, which compiles to one fast memory comparison.
+/// Whether all bytes are zero: the first one is, and the data equals itself shifted by one byte. This compiles to one
+/// fast memory comparison.
 fn is_zero(run: &[u8]) -> bool {
     run.first().is_none_or(|first| *first == 0) && run[..run.len().saturating_sub(1)] == run[run.len().min(1)..]
 }
 
-/// Gives a written file its mode and time. For a copy it also checks that the file system keeps both exactly, so that
-/// an unsuitable file system fails at the first file instead of after the last.
+/// Sets the mode and time of a written file, and returns its tag. With `is_copy`, it fails unless the file system keeps
+/// both exactly, so that an unsuitable one fails at the first file.
 pub(super) fn finish(out: &FsFile, file: &File, is_copy: bool) -> io::Result<Tag> {
     let file = File { mode: written_mode(file.mode), ..*file };
     out.set_permissions(Permissions::from_mode(file.mode))?;
@@ -239,7 +245,7 @@ pub(super) fn finish(out: &FsFile, file: &File, is_copy: bool) -> io::Result<Tag
     Ok(tag_of(&stored))
 }
 
-/// Makes the given files durable, or the whole file system if there are none or many.
+/// Makes `files` durable. If the list is empty or long, syncs the whole file system of `root` instead.
 pub(super) fn sync(root: &Path, files: &[PathBuf]) -> io::Result<()> {
     if (1..=SYNC_EACH_LIMIT).contains(&files.len()) {
         for file in files {
@@ -272,7 +278,7 @@ pub(super) fn is_empty_directory(path: &Path) -> io::Result<bool> {
     Ok(fs::read_dir(path)?.next().is_none())
 }
 
-/// Creates and removes a file in the tree's root, or in its nearest existing ancestor.
+/// Tests write access by creating and removing a file in `root`, or in its nearest existing ancestor.
 pub(super) fn probe(root: &Path) -> io::Result<()> {
     let mut at = root;
     while !at.try_exists()? {

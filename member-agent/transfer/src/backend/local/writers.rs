@@ -15,7 +15,8 @@ use super::directory::OpenDirectory;
 
 const FEWEST_THREADS: usize = 2;
 const MOST_THREADS: usize = 64;
-/// Threads are added until, together, they finish one file in this time.
+/// The target time per file for all threads together. The number of threads is the mean time of one write divided by
+/// this.
 const PACE: Duration = Duration::from_micros(250);
 
 type Write = Box<dyn FnOnce(&mut OpenDirectory) + Send>;
@@ -30,6 +31,7 @@ struct State {
 }
 
 impl State {
+    /// Returns how many threads are needed to finish one file per `PACE` at the measured speed, within the limits.
     fn wanted_threads(&self) -> usize {
         (self.mean.div_duration_f64(PACE) as usize).clamp(FEWEST_THREADS, MOST_THREADS)
     }
@@ -77,6 +79,7 @@ impl Writers {
             let began = Instant::now();
             write(&mut directory);
             state = self.state();
+            // Update the moving average, in which the latest write has a weight of one eighth.
             state.mean = (state.mean * 7 + began.elapsed()) / 8;
         }
         state.threads -= 1;

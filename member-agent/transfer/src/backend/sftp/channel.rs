@@ -23,7 +23,7 @@ const MAX_PACKET: u32 = 1 << 20;
 
 type Queued = (Request, oneshot::Sender<Response>);
 
-/// The stream is closed when the last clone is dropped.
+/// A handle for sending SFTP requests over one stream. The stream is closed when the last clone is dropped.
 #[derive(Clone)]
 pub(super) struct Channel {
     queue: mpsc::Sender<Queued>,
@@ -31,7 +31,8 @@ pub(super) struct Channel {
 }
 
 impl Channel {
-    /// Agrees on the version, and returns the server's greeting too. `transport` is kept as long as the stream.
+    /// Negotiates the SFTP version, and starts the task that serves `stream`. Returns the channel and the server's
+    /// greeting. `transport` is kept alive as long as the stream.
     pub(super) async fn start(
         mut stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
         transport: impl Send + 'static,
@@ -60,11 +61,12 @@ impl Channel {
         self.queue.is_closed()
     }
 
+    /// Sends a request, and waits for a response of the `expected` type.
     pub(super) async fn call(&self, request: Request, expected: Answer) -> Result<Response> {
         self.send(request, expected).await?.await
     }
 
-    /// Queues a request behind those that were sent before, and returns the wait for its response.
+    /// Queues a request behind the earlier ones, and returns a future for its response.
     pub(super) async fn send(
         &self,
         request: Request,
@@ -105,6 +107,7 @@ async fn carry(
         let mut id = 0_u32;
         while let Some((request, sender)) = queued.recv().await {
             id = id.wrapping_add(1);
+            // Idle time does not count as silence, so restart the timeout with the first open request.
             if waiting().is_empty() {
                 watchdog.progress();
             }
@@ -121,11 +124,12 @@ async fn carry(
             let response = receive(&mut reader).await?;
             if let Some(sender) = waiting().remove(&response.id) {
                 watchdog.progress();
-                // The caller may have given up.
+                // A failed send is ignored, because it only means that the caller has stopped waiting.
                 let _ = sender.send(response);
             }
         }
     };
+    // Ends when the server has been silent for too long while requests are open.
     let watch = async {
         watchdog.stalled(SILENCE).await;
         while waiting().is_empty() {

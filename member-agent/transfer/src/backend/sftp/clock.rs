@@ -11,12 +11,13 @@ use fluvial_base::manifest::Entry;
 use jiff::Timestamp;
 use tokio::time::Instant;
 
-/// One second, plus one tick of the clock that stamps files.
+/// How long to wait until any further write must change a file's time: one second, plus one tick of the server's clock.
 const SETTLING_TIME: Duration = Duration::from_millis(1020);
 /// How far the server's clock may be off. It is large enough for a wrong time zone.
 const MAX_SKEW: Duration = Duration::from_secs(24 * 3600);
 
-/// The time from which the files that were seen can be read reliably.
+/// The instant from which recently written files can be read reliably, because any further write changes their time.
+/// `None` if no such file was seen.
 #[derive(Default)]
 pub(super) struct Settling(Option<Instant>);
 
@@ -28,6 +29,7 @@ impl Settling {
         }
     }
 
+    /// Waits until the modification times of all recently written files that were seen are reliable.
     pub(super) async fn wait(self) {
         if let Some(settled) = self.0 {
             tokio::time::sleep_until(settled).await;

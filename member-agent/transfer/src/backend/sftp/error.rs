@@ -14,7 +14,7 @@ pub(super) enum Error {
     Denied,
     Unsupported,
     NoSpace,
-    /// Any other status. Version 3 has one code for most errors.
+    /// Any other failure. SFTP version 3 has one general status code for most errors.
     Failed(String),
     /// The connection broke or could not be made; another may work.
     Lost(String),
@@ -29,7 +29,7 @@ pub(super) enum Error {
     DirectoryNotEmpty,
     /// The temporary file of an upload is gone.
     NoSuchUpload,
-    /// Why a dataset cannot hold the entry.
+    /// The entry cannot be part of a dataset, for this reason.
     BadEntry(String),
 }
 
@@ -108,7 +108,7 @@ pub(super) fn if_present<T>(result: Result<T>) -> Result<Option<T>> {
     }
 }
 
-/// Turns every answer of the server but success into `None`.
+/// Turns any refusal by the server into `None`. A lost connection or an unusable server remains an error.
 pub(super) fn if_possible<T>(result: Result<T>) -> Result<Option<T>> {
     match result {
         Err(error @ (Error::Lost(_) | Error::Unusable(_))) => Err(error),

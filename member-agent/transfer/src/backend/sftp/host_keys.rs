@@ -52,7 +52,7 @@ impl HostKeys {
         !self.fingerprints.is_empty() || self.keys.iter().any(|key| signs_with(key, algorithm))
     }
 
-    /// Shows a key that is not trusted, and says what to do.
+    /// Returns the error message for an untrusted host key. It shows the key, and the option that would trust it.
     pub(super) fn refusal(&self, key: &PublicKey) -> String {
         let whole = key.to_openssh().ok().filter(|text| text.len() <= MAX_QUOTED);
         let shown = whole.unwrap_or_else(|| key.algorithm().to_string());

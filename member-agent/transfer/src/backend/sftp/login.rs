@@ -26,7 +26,7 @@ use crate::backend::transport::http::REQUEST_LIMIT;
 /// How many bytes the server may send without an acknowledgement. It allows 160 MB/s at a round trip of 100 ms.
 const WINDOW: u32 = 16 << 20;
 const KEEPALIVE: Duration = Duration::from_secs(30);
-/// The rounds of bcrypt that a key may ask for. `ssh-keygen` takes 16, and each costs about 10 ms.
+/// The most bcrypt rounds that an encrypted private key may require. `ssh-keygen` uses 16, and each costs about 10 ms.
 const MAX_KDF_ROUNDS: u32 = 1024;
 
 type Connection = client::Handle<Verifier>;
@@ -61,7 +61,8 @@ impl client::Handler for Verifier {
 }
 
 impl Login {
-    /// Reads `[USER@]HOST[:PORT]` and the options.
+    /// Reads the server and user from `authority`, which is `[USER@]HOST[:PORT]`, and the credentials and trusted host
+    /// keys from the options.
     pub(super) fn new(location: &Location, authority: &str) -> std::result::Result<Self, String> {
         let (user, server) = authority.rsplit_once('@').unwrap_or(("", authority));
         if user.contains(':') {
@@ -131,6 +132,7 @@ impl Login {
         let mut algorithms = Preferred::DEFAULT.key.to_vec();
         // RSA with SHA-1 is not offered.
         algorithms.retain(|algorithm| *algorithm != Algorithm::Rsa { hash: None });
+        // Prefer the algorithms that a trusted key can use.
         algorithms.sort_by_key(|algorithm| !self.host_keys.may_use(algorithm));
         let mut refusal = None;
         loop {
@@ -143,9 +145,11 @@ impl Login {
             let refused = Arc::new(OnceLock::new());
             let verifier = Verifier { trusted: self.host_keys.clone(), refused: refused.clone() };
             let connected = client::connect(Arc::new(config), (self.host.as_str(), self.port), verifier).await;
+            // No key was refused this time. If the connection failed anyway, an earlier refusal is the better error.
             let Some(key) = refused.get() else {
                 return connected.map_err(|error| refusal.unwrap_or_else(|| error.into()));
             };
+            // Remember the first refusal, and try again with the remaining key types that may be trusted.
             let first = refusal.get_or_insert_with(|| Error::Unusable(self.host_keys.refusal(key)));
             algorithms.retain(|algorithm| !signs_with(key, algorithm) && self.host_keys.may_use(algorithm));
             if algorithms.is_empty() {
@@ -166,6 +170,7 @@ impl Login {
             }
             None => connection.authenticate_none(&self.user).await?,
         };
+        // `None` means that the login has succeeded already.
         let Some(methods) = remaining_methods(first)? else { return Ok(()) };
         if let Some(password) = self.password.as_ref().map(|password| password.expose_secret()) {
             offered.push("the password".to_owned());
@@ -183,7 +188,8 @@ impl Login {
         Err(Error::LoginRefused(format!("{offered} of user {:?}; the server takes {methods}", self.user)))
     }
 
-    /// Gives the password to a server that asks one question, as PAM does.
+    /// Logs in by keyboard-interactive authentication, answering one prompt with the password, as PAM expects. Returns
+    /// whether that succeeded; a second prompt counts as failure.
     async fn answer_prompt(&self, connection: &mut Connection, password: &str) -> Result<bool> {
         let mut password = Some(password.to_owned());
         let mut step = connection.authenticate_keyboard_interactive_start(&self.user, None).await?;

@@ -24,6 +24,7 @@ impl Parents {
         self.0.locked()
     }
 
+    /// Records that a path is a real directory right now. A full cache is emptied first.
     pub(super) fn remember(&self, directory: &str) {
         let mut known = self.known();
         if known.len() >= MAX_REMEMBERED {

@@ -18,10 +18,10 @@ use crate::backend::types::{Found, Tag, check_link_target, written_mode};
 const SECOND: i64 = 1_000_000_000;
 /// The most seconds by which a file's time is advanced, to distinguish it from the versions that it replaces.
 const MAX_ADVANCE: u32 = 2;
-/// The bytes of two files that are compared at a time.
+/// How many bytes of two files are compared at a time.
 const COMPARED: u64 = 1 << 20;
 
-/// A path of a tree on a server.
+/// One path of a tree on an SFTP server, with the connection over which to operate on it.
 pub(super) struct Place {
     pub(super) session: Arc<Session>,
     pub(super) path: RelativePath,
@@ -47,6 +47,7 @@ pub(super) fn tag_of(stat: Stat) -> Tag {
     Tag(format!("{}-{}-{:o}", stat.size.unwrap_or(0), stat.mtime.unwrap_or(0), stat.mode))
 }
 
+/// Returns a file's modification time as SFTP stores it: in whole seconds since the epoch.
 fn seconds_of(file: &File) -> u32 {
     (SFTP.capabilities.stored_time(file.mtime_ns) / SECOND) as u32
 }
@@ -56,7 +57,8 @@ fn mode_of(file: &File) -> u32 {
     written_mode(file.mode) | 0o400
 }
 
-/// Describes anything but a link.
+/// Converts the attributes of a file or directory to an entry. Fails for links and special files, and if the size or
+/// time is missing.
 pub(super) fn describe(path: RelativePath, stat: Stat) -> Result<Found> {
     let mode = stat.permissions();
     if stat.is_directory() {
@@ -99,7 +101,7 @@ impl Place {
         Ok(Found { path, entry: Entry::Symlink { target }, tag })
     }
 
-    /// Fails unless the file is the version `tag`.
+    /// Returns the attributes of the file, or fails with `Changed` unless it is the version `tag`.
     async fn require(&self, tag: &Tag) -> Result<Stat> {
         Some(self.stat().await?).filter(|stat| stat.is_file() && tag_of(*stat) == *tag).ok_or(Error::Changed)
     }
@@ -119,7 +121,8 @@ impl Place {
         Ok(data)
     }
 
-    /// Makes a directory that is `depth` levels below the root, and its parents.
+    /// Creates a directory and its missing parents. `depth` is its number of levels below the root; only at depth 0 may
+    /// it be a link to a directory.
     async fn make_directories(&self, directory: &str, depth: usize) -> Result<()> {
         let mut made = self.session.make_directory(directory).await;
         if let (Err(Error::NotFound), Some(parent)) = (&made, parent(directory)) {
@@ -127,6 +130,7 @@ impl Place {
             made = self.session.make_directory(directory).await;
         }
         let Err(failure) = made else { return Ok(()) };
+        // Creating it failed, which is fine if a directory exists there already.
         let there = if depth == 0 { self.session.stat(directory).await } else { self.session.lstat(directory).await };
         if if_present(there)?.ok_or(failure)?.is_directory() { Ok(()) } else { Err(Error::NotADirectory) }
     }
@@ -138,7 +142,7 @@ impl Place {
     }
 
     pub(super) async fn set_directory_mode(&self, mode: u32) -> Result<()> {
-        // The server would change whatever a link points to.
+        // Refuse a link, because the server would change the mode of the link's target.
         if !self.path.is_root() && self.parents.is_link(&self.session, &self.full).await? {
             return Err(Error::NotADirectory);
         }
@@ -166,29 +170,33 @@ impl Place {
         request().await
     }
 
-    /// Removes the temporary file of a step that has failed. If that fails too, the next pass removes the leftover
-    /// file.
-    async fn tidy<T>(&self, temporary: &str, result: Result<T>) -> Result<T> {
+    /// Returns `result`, after removing the temporary file if it is an error. If the removal fails too, the next pass
+    /// removes the leftover file.
+    async fn remove_on_error<T>(&self, temporary: &str, result: Result<T>) -> Result<T> {
         if result.is_err() {
             let _ = self.session.remove_file(self.sibling(temporary).as_bytes()).await;
         }
         result
     }
 
+    /// Creates and opens the file `temporary` beside this path, making its directory if necessary.
     pub(super) async fn open_new(&self, temporary: &str) -> Result<Handle> {
         let at = self.sibling(temporary);
         self.in_directory(|| self.session.open(&at, Open::Create)).await
     }
 
+    /// Writes `data` to a new file named `temporary` beside this path. A failed write removes the file.
     pub(super) async fn create(&self, temporary: &str, data: &[u8]) -> Result<()> {
-        self.tidy(temporary, self.open_new(temporary).await?.write_and_close(0, data).await).await
+        self.remove_on_error(temporary, self.open_new(temporary).await?.write_and_close(0, data).await).await
     }
 
+    /// Writes a whole file under the name `temporary`, renames it to this path, and returns its tag.
     pub(super) async fn put(&self, temporary: &str, file: &File, data: &[u8]) -> Result<Tag> {
         self.create(temporary, data).await?;
-        self.tidy(temporary, self.publish(&self.sibling(temporary), file).await).await
+        self.remove_on_error(temporary, self.publish(&self.sibling(temporary), file).await).await
     }
 
+    /// Writes `data` at `offset` into the temporary file of an upload.
     pub(super) async fn put_part(&self, upload: &str, offset: u64, data: &[u8]) -> Result<()> {
         let out = if_present(self.session.open(&self.sibling(upload), Open::Write).await)?;
         out.ok_or(Error::NoSuchUpload)?.write_and_close(offset, data).await
@@ -204,9 +212,10 @@ impl Place {
         if_present(self.stat().await)?.filter(|there| resembles(*there, file)).map(tag_of).ok_or(Error::NoSuchUpload)
     }
 
-    /// Gives the file at `from` its mode and time, and renames it to this path. If it replaces different contents of
-    /// the same size and time, its time is advanced by a second, because readers could not tell the two apart
-    /// otherwise.
+    /// Sets the mode and time of the file at `from`, renames it to this path, and returns its tag.
+    ///
+    /// If it replaces different contents of the same size and time, its time is advanced by a second, because readers
+    /// could not tell the two apart otherwise.
     async fn publish(&self, from: &str, file: &File) -> Result<Tag> {
         let (old, set) =
             futures::join!(self.stat(), self.session.set_stat(from, mode_of(file), Some(seconds_of(file))));
@@ -242,7 +251,7 @@ impl Place {
         self.in_directory(|| self.publish(from, file)).await
     }
 
-    /// Makes this another name of the version `tag` of the file at `from`.
+    /// Makes this path a hard link to the version `tag` of the file at `from`, by way of the name `temporary`.
     pub(super) async fn link_from(&self, from: &str, tag: &Tag, temporary: &str) -> Result<()> {
         let at = self.sibling(temporary);
         let link = async {
@@ -257,6 +266,7 @@ impl Place {
         self.session.remove_file(at.as_bytes()).await.and(linked)
     }
 
+    /// Gives the version `tag` of this file the mode and time of `file`, and returns its new tag.
     pub(super) async fn set_mode_and_time(&self, tag: &Tag, file: &File) -> Result<Tag> {
         let there = self.require(tag).await?;
         if (there.permissions(), there.mtime) == (mode_of(file), Some(seconds_of(file))) {
@@ -273,7 +283,7 @@ impl Place {
         self.in_directory(|| self.session.symlink(&at, target)).await?;
         let renamed = self.session.rename(&at, &self.full).await;
         self.parents.forget(&self.full);
-        self.tidy(temporary, renamed).await?;
+        self.remove_on_error(temporary, renamed).await?;
         match self.describe().await? {
             Found { entry: Entry::Symlink { target: stored }, tag, .. } if stored == target => Ok(tag),
             _ => Err(Error::BadEntry("the server does not store the link as it is".to_owned())),
@@ -309,7 +319,8 @@ impl Place {
     }
 }
 
-/// Whether an entry looks like `file` once that is written.
+/// Whether `there` has the size and time that `file` has after it is written. The time may be a second later, since a
+/// write can advance it.
 fn resembles(there: Stat, file: &File) -> bool {
     let advance = there.mtime.and_then(|mtime| mtime.checked_sub(seconds_of(file)));
     there.is_file() && there.size == Some(file.size) && advance.is_some_and(|advance| advance < MAX_ADVANCE)

@@ -33,7 +33,7 @@ struct Pools(Mutex<HashMap<blake3::Hash, Weak<Pool>>>);
 pub(super) struct Pool {
     login: Login,
     sessions: Mutex<Vec<Arc<Session>>>,
-    /// Locked while a connection is made.
+    /// The time and error of the last connection attempt, if it failed. The lock is held while a connection is made.
     last_failure: tokio::sync::Mutex<Option<(Instant, Error)>>,
     calls: Arc<Semaphore>,
 }
@@ -59,12 +59,13 @@ impl Pool {
         Ok(pool)
     }
 
-    /// A connection, and the right to make one call on it.
+    /// Returns the least busy connection, and a permit for one call. Connects if there is no connection, or if all are
+    /// busy and the pool may grow.
     pub(super) async fn lease(&self) -> Result<(Arc<Session>, OwnedSemaphorePermit)> {
         let asked = Instant::now();
         let permit = self.calls.clone().acquire_owned().await.map_err(|error| Error::Lost(error.to_string()))?;
         if let Some(session) = self.least_busy() {
-            // Each call holds one reference, as do the pool and this function.
+            // Each running call holds one reference to the session. The pool and this function hold the other two.
             let is_busy = Arc::strong_count(&session) >= BUSY + 2;
             let another = if is_busy { self.grow().await } else { None };
             return Ok((another.unwrap_or(session), permit));
@@ -78,12 +79,14 @@ impl Pool {
         }
     }
 
+    /// Locks the list of connections, and drops those that have closed.
     fn sessions(&self) -> MutexGuard<'_, Vec<Arc<Session>>> {
         let mut sessions = self.sessions.locked();
         sessions.retain(|session| !session.is_closed());
         sessions
     }
 
+    /// Returns the open connection with the fewest running calls, each of which holds a reference to it.
     fn least_busy(&self) -> Option<Arc<Session>> {
         self.sessions().iter().min_by_key(|session| Arc::strong_count(session)).cloned()
     }
@@ -98,6 +101,7 @@ impl Pool {
         self.connect(&mut last_failure).await.ok()
     }
 
+    /// Opens a connection and adds it to the pool. Records a failure in `last_failure`, and clears it on success.
     async fn connect(&self, last_failure: &mut Option<(Instant, Error)>) -> Result<Arc<Session>> {
         let connected = self.login.connect().await.map(Arc::new);
         *last_failure = connected.as_ref().err().map(|error| (Instant::now(), error.clone()));

@@ -36,7 +36,8 @@ impl OpenUploads {
         self.0.locked()
     }
 
-    /// Takes the file of an upload that has this length.
+    /// Removes an upload from the map and returns its open file. Fails with `NoSuchUpload` if it is unknown, or if
+    /// `length` is given and differs from the bytes written.
     pub(super) fn take(&self, upload: &str, length: Option<u64>) -> Result<Handle> {
         let open = self.all().remove(upload).filter(|(_, written)| length.is_none_or(|length| length == *written));
         Ok(open.ok_or(Error::NoSuchUpload)?.0)
@@ -46,7 +47,7 @@ impl OpenUploads {
     /// waits for its turn.
     pub(super) async fn append(&self, at: &Place, upload: &str, offset: u64, data: &[u8]) -> Result<()> {
         let out = if offset == 0 {
-            // An attempt whose connection broke may have left the file, which cannot be opened again.
+            // Remove any file left by an attempt whose connection broke, because the server cannot open it again.
             if_possible(at.session.remove_file(at.sibling(upload).as_bytes()).await)?;
             at.open_new(upload).await?
         } else {

@@ -11,7 +11,7 @@ use super::channel::Channel;
 use super::error::{Error, Result, if_possible, if_present};
 use super::wire::{Answer, Call, Request, Response, Stat};
 
-/// A request size that every server accepts.
+/// The smallest size of one read or write request, in bytes, which every server accepts.
 const MIN_CHUNK: u64 = 32 << 10;
 const MAX_CHUNK: u64 = 128 << 10;
 /// How many bytes of one read or write may be requested before the first answer arrives.
@@ -30,7 +30,7 @@ pub(super) enum Open {
     Create = 0x1a,
 }
 
-/// One connection.
+/// One SFTP connection, with the server's extensions and the size of its read and write requests.
 #[derive(Clone)]
 pub(super) struct Session {
     channel: Channel,
@@ -74,10 +74,12 @@ impl Session {
         self.extensions.contains(name.as_bytes()).then(|| Request::new(Call::Extended).string(name))
     }
 
+    /// Sends a request whose response is only a status.
     async fn command(&self, request: Request) -> Result<()> {
         self.channel.call(request, Answer::Status).await.map(drop)
     }
 
+    /// Sends a request that opens a file or directory, and returns the handle.
     async fn handle(&self, request: Request) -> Result<Handle> {
         Ok(Handle {
             session: self.clone(),
@@ -86,17 +88,18 @@ impl Session {
         })
     }
 
-    /// Describes what a path leads to.
+    /// Returns the attributes of a path, following links.
     pub(super) async fn stat(&self, path: &str) -> Result<Stat> {
         self.channel.call(Request::new(Call::Stat).string(path), Answer::Stat).await?.stat()
     }
 
-    /// Describes an entry, even if it is a link.
+    /// Returns the attributes of a path, without following a final link.
     pub(super) async fn lstat(&self, path: &str) -> Result<Stat> {
         self.channel.call(Request::new(Call::Lstat).string(path), Answer::Stat).await?.stat()
     }
 
-    /// Does nothing on a server that keeps no modes and times, such as a gateway to an object store.
+    /// Sets a path's mode and, if given, its time in seconds. Does nothing on a server that keeps neither, such as a
+    /// gateway to an object store.
     pub(super) async fn set_stat(&self, path: &str, mode: u32, mtime: Option<u32>) -> Result<()> {
         match self.command(Request::new(Call::SetStat).string(path).attributes(Some(mode), mtime)).await {
             Err(Error::Unsupported) => Ok(()),
@@ -126,8 +129,8 @@ impl Session {
         }
     }
 
-    /// Renames an entry over a file, a link or an empty directory. Plain SFTP replaces nothing, so there the old entry is
-    /// removed first.
+    /// Renames an entry, replacing a file, a link or an empty directory at `to`. Without OpenSSH's atomic rename, SFTP
+    /// replaces nothing, so the old entry is removed first.
     pub(super) async fn rename(&self, from: &str, to: &str) -> Result<()> {
         const ATOMIC: &str = "posix-rename@openssh.com";
         let request = || self.extended(ATOMIC).unwrap_or_else(|| Request::new(Call::Rename)).string(from).string(to);
@@ -135,6 +138,7 @@ impl Session {
             Err(failure @ Error::Failed(_)) => failure,
             result => return result,
         };
+        // The general failure may mean that `to` exists. Remove what is in the way, and try once more.
         let moved = self.lstat(from).await?;
         match if_present(self.lstat(to).await)? {
             Some(old) if old.is_directory() => self.remove_directory(to).await?,
@@ -187,6 +191,7 @@ impl Session {
         let mut pages_in_flight = 2;
         let mut has_ended = false;
         while !has_ended {
+            // Request several pages at once, and twice as many in each round, to save round trips.
             let pages =
                 (0..pages_in_flight).map(|_| self.channel.call(directory.request(Call::ReadDirectory), Answer::Names));
             let before = names.len();
@@ -194,6 +199,7 @@ impl Session {
                 match page {
                     Ok(mut page) => names.extend(page.names()?),
                     Err(Error::EndOfFile) => has_ended = true,
+                    // A request past the end of the directory may fail, which is harmless.
                     Err(Error::Failed(_)) if has_ended => {}
                     Err(error) => return Err(error),
                 }
@@ -203,7 +209,8 @@ impl Session {
             }
             pages_in_flight = (pages_in_flight * 2).min(MAX_PAGES_IN_FLIGHT);
         }
-        // If a directory may be read but not searched, OpenSSH lists it as empty, without even `.`.
+        // If a directory may be read but not searched, OpenSSH lists it as empty, without even `.`. Look up `.` to
+        // report that as a denial instead.
         if names.is_empty()
             && let Err(error @ (Error::Denied | Error::Lost(_))) = self.lstat(&format!("{path}/.")).await
         {
@@ -281,6 +288,7 @@ impl Handle {
                 let end = data.len().min(at + chunk);
                 let request = self.request(Call::Write).u64(offset + at as u64).string(&data[at..end]);
                 waiting.push_back(self.session.channel.send(request, Answer::Status).await?);
+                // Wait for responses to stay within `IN_FLIGHT` bytes, and for all of them after the last chunk.
                 let most = if end == data.len() { 0 } else { IN_FLIGHT as usize / chunk - 1 };
                 while waiting.len() > most
                     && let Some(answer) = waiting.pop_front()

@@ -35,7 +35,7 @@ impl Tree {
         join(&self.root, path.as_str())
     }
 
-    /// Runs a call on a path, unless the path leads through a link.
+    /// Runs a call on a path, with retries. Fails without running it if a parent directory is a link.
     pub(super) fn run<'a, T: Send + 'static, F: Future<Output = Result<T, Error>> + Send + 'static>(
         &'a self,
         op: &'static str,
@@ -48,8 +48,10 @@ impl Tree {
         })
     }
 
-    /// Runs a call on a path whose parents a walk has just found to be directories, with retries. An attempt runs to its
-    /// end even if the caller is dropped, so that it leaves no open handle.
+    /// Runs a call on a path, with retries, but without checking its parents for links, because a walk has just seen
+    /// them.
+    ///
+    /// An attempt runs to its end even if the caller is dropped, so that it leaves no open handle.
     pub(super) fn run_listed<'a, T: Send + 'static, F: Future<Output = Result<T, Error>> + Send + 'static>(
         &'a self,
         op: &'static str,
@@ -90,7 +92,8 @@ impl Tree {
     }
 }
 
-/// Removes all that a directory holds except its directories, which it returns.
+/// Removes the files and links in a directory, and returns its subdirectories. If the path is itself a link, removes
+/// only the link.
 async fn remove_files(at: Place) -> Result<Vec<RelativePath>, Error> {
     let Place { session, path, full, parents } = &at;
     parents.forget(full);
@@ -100,6 +103,7 @@ async fn remove_files(at: Place) -> Result<Vec<RelativePath>, Error> {
     } else if !there.is_directory() {
         return Err(Error::NotADirectory);
     } else if there.mode & 0o700 != 0o700 {
+        // The owner needs full access to the directory in order to empty it.
         if_possible(session.set_stat(full, there.permissions() | 0o700, None).await)?;
     }
     let mut directories = Vec::new();

@@ -18,17 +18,17 @@ use crate::backend::selector::Selector;
 use crate::backend::skipped::{self, SkipLog};
 use crate::backend::types::{Found, Tag, check_link};
 
-/// What listings show.
+/// The settings that decide what the listings of an SFTP tree show, and the log of what they skip.
 #[derive(Default)]
 pub(super) struct View {
     pub(super) selector: Selector,
-    /// What a dataset cannot hold is left out, instead of failing the listing.
+    /// Whether unsupported entries, such as sockets, are left out instead of failing the listing.
     pub(super) skips_unsupported: bool,
-    /// Links that are absolute or leave the tree are listed like any other.
+    /// Whether links that are absolute or leave the tree are listed like any other.
     pub(super) keeps_links: bool,
-    /// A directory that cannot be read is recorded, instead of failing the listing.
+    /// Whether a directory that cannot be read is recorded, instead of failing the listing.
     pub(super) reports_unreadable: bool,
-    /// Such a directory is a failure even if unsupported entries are left out.
+    /// Whether an unreadable directory counts as a failure even if unsupported entries are left out.
     pub(super) needs_readable: bool,
     /// Whether other programs may write to the files. A listing then waits until the tags of recently written files are
     /// reliable.
@@ -43,7 +43,8 @@ struct Contents {
 }
 
 impl View {
-    /// Sends every entry except temporary files, which it returns. `single` is the only entry, if the root is a file.
+    /// Sends every entry except temporary files to `found`, and returns those temporary files. `single` is the only
+    /// entry, if the root is a file.
     pub(super) async fn walk(
         &self,
         tree: &Tree,
@@ -62,6 +63,7 @@ impl View {
             None => self.read(tree, &root).await?,
         };
         while !found.is_closed() {
+            // Send the files of the directory that was read last, and queue its subdirectories.
             temporaries.extend(contents.temporaries);
             for entry in contents.entries {
                 if entry.entry.is_directory() {
@@ -71,6 +73,8 @@ impl View {
                     send(found, pass.offer(entry)?).await;
                 }
             }
+
+            // Start reading queued directories, and wait for one. A directory is listed only after it was read.
             while reading.len() < CONCURRENT_DIRECTORIES
                 && let Some(directory) = open.pop()
             {
@@ -171,7 +175,7 @@ impl View {
 
 async fn send(found: &mpsc::Sender<Found>, entries: Vec<Found>) {
     for entry in entries {
-        // The walk ends once the receiver is gone.
+        // A failed send is ignored, because the walk stops by itself when it sees that the receiver is gone.
         let _ = found.send(entry).await;
     }
 }

@@ -57,14 +57,17 @@ pub(super) struct Stat {
 }
 
 impl Stat {
+    /// Whether the type bits of the mode (`S_IFMT`) are those of a regular file (`S_IFREG`).
     pub(super) fn is_file(self) -> bool {
         self.mode & 0o170_000 == 0o100_000
     }
 
+    /// Whether the type bits of the mode (`S_IFMT`) are those of a directory (`S_IFDIR`).
     pub(super) fn is_directory(self) -> bool {
         self.mode & 0o170_000 == 0o040_000
     }
 
+    /// Whether the type bits of the mode (`S_IFMT`) are those of a symbolic link (`S_IFLNK`).
     pub(super) fn is_link(self) -> bool {
         self.mode & 0o170_000 == 0o120_000
     }
@@ -93,13 +96,15 @@ impl Request {
         self
     }
 
+    /// Appends bytes as an SFTP string, which has its length in front.
     pub(super) fn string(mut self, bytes: impl AsRef<[u8]>) -> Self {
         self.0.put_u32(bytes.as_ref().len() as u32);
         self.0.put_slice(bytes.as_ref());
         self
     }
 
-    /// Attributes to set. The time of access can only be set together with that of modification.
+    /// Appends the attributes to set. SFTP sets the access time together with the modification time, so `mtime` is sent
+    /// for both.
     pub(super) fn attributes(self, mode: Option<u32>, mtime: Option<u32>) -> Self {
         let flags = mode.map_or(0, |_| HAS_MODE) | mtime.map_or(0, |_| HAS_TIMES);
         [mode, mtime, mtime].into_iter().flatten().fold(self.u32(flags), Self::u32)
@@ -127,12 +132,12 @@ fn truncated<E>(_: E) -> Error {
 }
 
 impl Response {
-    /// Takes a packet without its length.
+    /// Parses the type and id of a packet whose length prefix has been removed.
     pub(super) fn new(mut rest: Bytes) -> Result<Self> {
         Ok(Self { kind: rest.try_get_u8().map_err(truncated)?, id: rest.try_get_u32().map_err(truncated)?, rest })
     }
 
-    /// Turns a status other than success into an error, as well as any type but the `expected` one.
+    /// Returns the response if it has the `expected` type. A failure status or any other type becomes an error.
     pub(super) fn of_type(mut self, expected: Answer) -> Result<Self> {
         if self.kind == Answer::Status as u8
             && let code @ 1.. = self.u32()?

@@ -53,7 +53,7 @@ impl Dal {
         TransferError::Changed { backend: self.name.clone(), path: path.to_string() }
     }
 
-    /// Maps an OpenDAL error.
+    /// Converts an OpenDAL error of the operation `op` on `path` to a transfer error.
     pub(crate) fn failed(&self, op: &'static str, path: &str, error: &opendal::Error) -> TransferError {
         let backend = self.name.clone();
         let path = path.to_owned();
@@ -62,7 +62,7 @@ impl Dal {
         why.truncate(why.floor_char_boundary(MAX_QUOTED_MESSAGE));
         match error.kind() {
             ErrorKind::NotFound => TransferError::NotFound { op, backend, path },
-            // The HDFS name node is on standby, or is not active yet.
+            // The HDFS name node is on standby or not active yet, so a later attempt may succeed.
             _ if ["StandbyException", "RetriableException"].iter().any(|name| error.message().contains(name)) => {
                 TransferError::Unreachable { op, backend, why }
             }

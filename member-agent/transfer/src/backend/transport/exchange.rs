@@ -14,7 +14,7 @@ use crate::backend::calls::Calls;
 
 /// Maximum buffer preallocation, since the announced length is untrusted.
 const MAX_RESERVED: u64 = 64 << 20;
-/// Bytes that may sit in socket buffers, where their progress cannot be observed.
+/// How many bytes of a request may sit in socket buffers, where their progress cannot be observed.
 pub(crate) const MAX_BUFFERED: u64 = 2 << 20;
 /// The longest error response.
 const MAX_ERROR: u64 = 16 << 20;
@@ -62,12 +62,12 @@ impl Reply {
     }
 }
 
-/// The text of the first element of this name.
+/// Returns the raw text of the first XML element called `name`.
 pub(crate) fn element<'a>(xml: &'a str, name: &str) -> Option<&'a str> {
     xml.split_once(&format!("<{name}>"))?.1.split_once(&format!("</{name}>")).map(|(inner, _)| inner)
 }
 
-/// The text of an element, with its entities replaced.
+/// Returns the text of the first XML element called `name`, with entities such as `&amp;` decoded.
 pub(crate) fn unescaped(xml: &str, name: &str) -> Option<String> {
     Some(quick_xml::escape::unescape(element(xml, name)?).ok()?.into_owned())
 }

@@ -45,10 +45,10 @@ pub(crate) fn client_of(location: &Location, redirect: Policy) -> Result<reqwest
     Trust::of(location)?.client(|builder| builder.redirect(redirect)).map_err(|why| location.bad(why))
 }
 
-/// The timeout for a body whose progress cannot be observed. It assumes 16 KiB/s, the share of one of 16 streams on a
-/// link of 2 Mbit/s.
+/// Returns the timeout for sending `bytes` whose progress cannot be observed. It assumes 16 KiB/s, the share of one of
+/// 16 streams on a link of 2 Mbit/s.
 pub(crate) fn body_limit(bytes: u64) -> Duration {
-    REQUEST_LIMIT + Duration::from_secs(bytes >> 14)
+    REQUEST_LIMIT + Duration::from_secs(bytes / (16 * 1024))
 }
 
 /// A deadline on progress: a request may take any time as long as its bytes move.
@@ -116,6 +116,7 @@ where
         };
         let tries = if error.is_throttled() { THROTTLED_TRIES } else { TRIES };
         if !error.is_transient() || matches!(error, TransferError::Changed { .. }) || tried >= tries {
+            // "Not found" is a normal answer, so its latency still counts for flow control.
             if matches!(error, TransferError::NotFound { .. }) {
                 signals::send(Signal::Answered(began.elapsed()));
             }

@@ -13,7 +13,7 @@ pub(crate) enum Signal {
     Failed,
     /// One request to a store succeeded in this time.
     Answered(Duration),
-    /// The call has waited this long for its share of a Link.
+    /// The call has waited this long for a bandwidth limit.
     Limited(Duration),
 }
 
@@ -21,11 +21,12 @@ tokio::task_local! {
     static LISTENER: Arc<dyn Fn(Signal) + Send + Sync>;
 }
 
+/// Passes a signal to the listener of the current task. Without a listener, it is dropped.
 pub(crate) fn send(signal: Signal) {
     let _ = LISTENER.try_with(|listener| listener(signal));
 }
 
-/// Gives `listener` the signals of `call`.
+/// Wraps `call`, so that `listener` receives the signals that are sent while it runs.
 pub(crate) fn listen<F: Future>(
     listener: impl Fn(Signal) + Send + Sync + 'static,
     call: F,
