@@ -1,4 +1,5 @@
-//! ③④ What a namespace may use: places ([`residency`]), cloud identities ([`lending`]), folders and money.
+//! ③④ What a namespace may use: clusters and Storages ([`residency`]), cloud identities ([`lending`]), folders and
+//! money.
 
 pub mod budget;
 pub mod detached;

@@ -18,8 +18,10 @@ pub const DIRECT_WRITES: &str = "direct-writes";
 pub const SYNC: &str = "sync";
 /// The option `deleteForeign` of a sync.
 pub const DELETE_FOREIGN: &str = "delete-foreign";
-/// `deleteForeign` outside tables and claims, and within the limit on deletions. An agent or exporter with this feature
-/// also copies links that leave their folder; one without it leaves them out, and says so.
+/// The agent applies `deleteForeign` only outside tables and claims, and within the limit on deletions.
+///
+/// An agent or exporter with this feature also copies links that point outside their folder. One without it skips such
+/// links and reports them.
 pub const EXACT_MIRRORS: &str = "exact-mirrors";
 /// The option `serverSide` of a sync.
 pub const SERVER_SIDE: &str = "server-side";
@@ -33,24 +35,25 @@ pub const LOCATION_SYNCS: &str = "location-syncs";
 pub const CLAIM_TARGETS: &str = "claim-targets";
 /// The options `allowEmpty`, `keepForeign` and `deleteBefore` of a sync.
 pub const MIRROR_RULES: &str = "mirror-rules";
-/// Files that are set aside for earlier versions, and copies of a chosen version.
+/// The agent can set files aside for a copy's earlier versions, and can copy a chosen version.
 pub const KEPT_VERSIONS: &str = "kept-versions";
 /// Kept versions are imported directly into a copy's directory for set-aside files, and a copy's files are searched for
 /// tagged versions.
 pub const KEPT_IMPORTS: &str = "kept-imports";
-/// Reads are counted and reported. No work needs it, but without it a cluster never counts as idle.
+/// The agent counts and reports reads. No work needs this feature, but without it a cluster never counts as idle.
 pub const USAGE: &str = "usage";
-/// `include`, `exclude` and `followLinks` of a source.
+/// The agent supports the fields `include`, `exclude` and `followLinks` of a source.
 pub const SOURCE_FILTERS: &str = "source-filters";
-/// A source at the root of a dataset with others beside it.
+/// The agent can read a dataset that has one source at its root and further sources in subdirectories.
 pub const NESTED_SOURCES: &str = "nested-sources";
 /// Caches, mounts and volumes that are pinned to a version.
 pub const VERSIONS: &str = "versions";
 /// A node copies files and parts for the agent of its cluster.
 pub const SHARED_COPIES: &str = "shared-copies";
-/// Work on the claims of copies. An agent without this feature ignores the preconditions of other work.
+/// The agent checks and writes the ownership records (claims) of copies. An agent without this feature ignores the
+/// preconditions of other work.
 pub const CLAIMS: &str = "claims";
-/// Copies are described in their Storages, and adopted from there.
+/// The agent can store a copy's description in its Storage, and read it back so that the copy can be adopted.
 pub const DESCRIPTIONS: &str = "descriptions";
 
 /// Relays through a hub. No work needs this feature: an agent without it is given only direct routes.
@@ -67,11 +70,11 @@ pub const SOURCE_COMPARISON: &str = "source-comparison";
 /// Reads switch to other copies when one fails. No work needs this feature: an agent without it is given no fallbacks.
 pub const READ_FALLBACKS: &str = "read-fallbacks";
 
-/// Both ends of a cache's relay, and a cache's fields `probes`, `outdated` and `read_only_reason`, which are left empty
-/// for an agent without this feature.
+/// The agent can serve or read a relay for a cache. It also knows a cache's fields `probes`, `outdated` and
+/// `read_only_reason`, which are left empty for an agent without this feature.
 pub const RELAYED_CACHES: &str = "relayed-caches";
 
-/// `credentials=agent`, where the hub has lent it.
+/// The agent supports `credentials=agent`: it opens a store with its own cloud identity if the hub permits that.
 pub const AGENT_IDENTITY: &str = "agent-identity";
 
 /// The agent confines work to the folders that its namespace is granted.
@@ -95,14 +98,14 @@ pub const VOLUME_OWNERS: &str = "volume-owners";
 /// A cache's field `verification`, which is left empty for an agent without this feature.
 pub const CACHE_VERIFICATION: &str = "cache-verification";
 
-/// A mount's field `owner`.
+/// The agent supports a mount's field `owner`.
 pub const MOUNT_OWNERS: &str = "mount-owners";
 
 /// The option `file_name` of a source, and `#` in the prefix of a bucket.
 pub const FILE_NAMES: &str = "file-names";
 
-/// A cache's fields `released` and `notices`, which are left empty for an agent without this feature, and the
-/// numbers of versions in its report on claims.
+/// The agent reports the version numbers of its PersistentVolumeClaims, and knows a cache's fields `released` and
+/// `notices`. These fields are left empty for an agent without this feature.
 pub const RELEASED_CACHES: &str = "released-caches";
 
 /// A cluster's cache as the source of a copy or a read.
@@ -111,7 +114,7 @@ pub const CACHE_SOURCES: &str = "cache-sources";
 /// Describing the tables of a version, and computing its digests in place.
 pub const CONTENTS: &str = "contents";
 
-/// The features of this build, besides those in the table of backends.
+/// The features of this build, except those of storage backends, which `backends::ALL` lists.
 const SUPPORTED: &[&str] = &[
     AGENT_IDENTITY,
     ARCHIVES,
@@ -155,10 +158,13 @@ const SUPPORTED: &[&str] = &[
 
 /// The features that an agent needs for this work.
 pub fn needed(work: &Work) -> Vec<String> {
+    // Collect the features for the locations that the work names.
     let mut features = BTreeSet::from_iter(needed_to_read(work.sources()));
     // An agent cannot parse work with an unknown scheme, even if another agent is to open it.
     let relayed = if let Work::Migrate(migrate) = work.underlying() { &migrate.sources[..] } else { &[] };
     features.extend(work.endpoints().chain(relayed).flat_map(of_location).map(str::to_owned));
+
+    // Add those for the settings of mounts, of caches with pinned versions, and of copies.
     if let Work::Mount(mount) = work.underlying() {
         features.extend(mount.cache_features.iter().cloned());
         features.extend(mount.owner.map(|_| MOUNT_OWNERS.to_owned()));
@@ -181,6 +187,8 @@ pub fn needed(work: &Work) -> Vec<String> {
     if let Work::Migrate(copy) | Work::Restore(RestoreWork { copy, .. }) = work.underlying() {
         features.extend(copy.allowance.as_ref().map(|_| STORAGE_QUOTA.to_owned()));
     }
+
+    // Find out whether the work relays data for a cache, and whether it relies on the handling of mirrors.
     let relays_cache = match work {
         Work::Cache(cache) => cache.relays().next().is_some(),
         Work::Serve(serve) => serve.cache.is_some(),
@@ -196,6 +204,8 @@ pub fn needed(work: &Work) -> Vec<String> {
         Work::Cache(cache) => cache.hold.is_some() || hides_files(&cache.write_targets),
         _ => false,
     };
+
+    // Each remaining feature follows from the kind of work or from a single field.
     features.extend(matches!(work, Work::Cache(it) if it.owner.is_some()).then(|| VOLUME_OWNERS.to_owned()));
     features.extend(matches!(work, Work::Contents(_)).then(|| CONTENTS.to_owned()));
     features.extend(matches!(work, Work::Watch(_)).then(|| WATCHES.to_owned()));
@@ -287,7 +297,7 @@ fn has_granted_folders(work: &Work) -> bool {
     endpoints.map(|endpoint| &endpoint.folder_access).chain(own).any(|access| access.granted().is_some())
 }
 
-/// Whether writes go to a mirror that has other people's files.
+/// Whether any write target has a filter. Such a target is a mirror, and the filter hides other people's files in it.
 fn hides_files(write_targets: &[Endpoint]) -> bool {
     write_targets.iter().any(|target| !target.filter.is_empty())
 }
@@ -323,8 +333,9 @@ fn of_location(endpoint: &Endpoint) -> impl Iterator<Item = &'static str> {
     of_scheme.into_iter().chain(has_names.then_some(FILE_NAMES))
 }
 
-/// Whether any of these sources needs a copy's set-aside files. An agent without [`KEPT_VERSIONS`] would read the
-/// copy's own files instead, which are another version.
+/// Whether any of these sources reads an earlier version from a copy's directory for set-aside files (its "area").
+///
+/// An agent without [`KEPT_VERSIONS`] would read the copy's current files instead, which are another version.
 pub(crate) fn reads_area(sources: &[Endpoint]) -> bool {
     sources.iter().flat_map(|source| &source.version).any(|version| !version.is_present)
 }
@@ -340,7 +351,8 @@ pub fn supports(cluster: &Cluster, feature: &str) -> bool {
     cluster.status.as_ref().is_some_and(|status| status.features.iter().any(|known| known == feature))
 }
 
-/// Why `agent`, which has the features `offered`, cannot be given work; `None` if it can.
+/// Returns a message that `agent` is too old if it lacks some of the `needed` features. Returns `None` if all of them
+/// are among the `offered` ones.
 pub fn too_old(agent: impl std::fmt::Display, offered: &[impl AsRef<str>], needed: &[String]) -> Option<String> {
     let is_missing = |feature: &&str| !offered.iter().any(|known| known.as_ref() == *feature);
     let missing: Vec<&str> = needed.iter().map(String::as_str).filter(is_missing).collect();

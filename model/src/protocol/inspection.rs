@@ -9,7 +9,7 @@ use super::desired::{Endpoint, Work};
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Inspection {
-    /// This and `ProbeTarget` are answered with a `locations::probed::Probed`.
+    /// Tests a source. Like `ProbeTarget`, this is answered with a `locations::probed::Probed`.
     ProbeSource(Box<Endpoint>),
     ProbeTarget {
         target: Box<Endpoint>,
@@ -21,12 +21,12 @@ pub enum Inspection {
         end: Box<Endpoint>,
         is_target: bool,
     },
-    /// Answered with a [`ListPage`].
+    /// Lists one page of a source. The agent answers with a [`ListPage`].
     List {
         source: Box<Endpoint>,
         request: ListRequest,
     },
-    /// Answered with a [`Comparison`].
+    /// Compares a source with a target. The agent answers with a [`Comparison`].
     Compare {
         source: Box<Endpoint>,
         target: Box<Endpoint>,

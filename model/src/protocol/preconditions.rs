@@ -1,5 +1,5 @@
-//! ④ What an agent must check about the places that an assignment touches: the places that the target must not overlap,
-//! the target's claim, and the location of a dataset's folders.
+//! ④ What an agent must check before it uses an assignment's folders or buckets: that the target overlaps no other
+//! data, that its ownership record (claim) is valid, and where the source folders are.
 
 use serde::{Deserialize, Serialize};
 
@@ -12,7 +12,7 @@ use crate::uri::Uri;
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Preconditions {
-    /// The places that may overlap the target although their addresses differ.
+    /// The sources, repositories and copies that may overlap the target although their addresses differ.
     #[serde(rename = "neighbours", skip_serializing_if = "Vec::is_empty")]
     pub nearby_places: Vec<NearbyPlace>,
     /// Advice that is added to the message about an overlap.
@@ -24,8 +24,8 @@ pub struct Preconditions {
 }
 
 impl Preconditions {
-    /// The endpoints of the nearby places that the agent may open, to search them for a probe file that it has written
-    /// to the target.
+    /// The endpoints of the nearby places that the agent may open. To detect an overlap, the agent writes a test file
+    /// to the target and looks for it at these endpoints.
     pub fn endpoints(&self) -> impl Iterator<Item = &Endpoint> {
         self.nearby_places.iter().filter_map(|nearby| nearby.endpoint.as_ref())
     }
@@ -36,8 +36,8 @@ impl Preconditions {
 pub struct NearbyPlace {
     /// A description of the place's owner, which reveals only what the target's namespace may see.
     pub owner: String,
-    /// Set if the agent should open the place: for a folder on the agent's machine, and for a place that only a probe
-    /// file can distinguish from the target.
+    /// Set if the agent should open the place. That is so for a folder on the agent's machine, and when only writing a
+    /// test file can show whether the place overlaps the target.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub endpoint: Option<Endpoint>,
     /// The location by which the place is compared if the agent cannot open it.
@@ -55,12 +55,14 @@ pub struct FolderCheck {
     pub is_elsewhere: bool,
     /// A user has asked for this scan, so a different file system at the folder's path is accepted if it has files.
     pub accepts_move: bool,
-    /// For a scan: the URIs of the dataset's copies in folders of this machine. A link may lead from a source into one.
+    /// For a scan: the URIs of the dataset's copies in folders of this machine. The scan needs them because a symbolic
+    /// link in a source may lead into a copy.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub copies: Vec<String>,
 }
 
 impl FolderCheck {
+    /// Whether there are no known folder locations to check against.
     pub const fn is_empty(&self) -> bool {
         self.known.is_empty()
     }

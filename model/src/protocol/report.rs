@@ -96,13 +96,15 @@ pub struct ScanReport {
     #[serde(default)]
     pub request: String,
     pub found: Option<Version>,
-    /// The totals of the listing. Set instead of `found` by a first scan that leaves the objects' metadata to a sync.
+    /// The totals of the listing. A first scan sets this instead of `found` if it does not read the objects' metadata,
+    /// because a sync will.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub listed: Option<Totals>,
     /// Like [`PassResult::listed_as`]. Set if the version has some digests.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub listed_as: Option<String>,
-    /// The files of `found` with the digests that the scan has carried over, if there are any.
+    /// The files of `found`, with the digests that the scan has carried over from earlier manifests. `None` if no
+    /// digest was carried over.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub known_digests: Option<KnownDigests>,
     /// A file was written since the last scan, but still has the same size and time.
@@ -138,6 +140,7 @@ pub fn merge<'a>(own: CacheReport, others: impl Iterator<Item = &'a CacheReport>
     let mut merged = own;
     // Nodes that report no version are skipped, unless they have failed.
     for other in others.filter(|other| other.phase == CachePhase::Failed || !other.root.is_empty()) {
+        // Combine the results of verification, and merge each pinned version with this node's report on it.
         let both = merged.verification.take().zip(other.verification.as_ref());
         merged.verification = both.and_then(|(own, theirs)| own.plus(theirs)).map(Box::new);
         let is_up_to_date = !other.describes_other_paths(&merged.paths_digest);
@@ -148,7 +151,7 @@ pub fn merge<'a>(own: CacheReport, others: impl Iterator<Item = &'a CacheReport>
             }
         }
         if !other.written.is_empty() {
-            // Hashing keeps the token's length fixed for any number of nodes.
+            // Combine the tokens that change on every write. Hashing keeps the length fixed for any number of nodes.
             merged.written = Digest::of(format!("{},{}", merged.written, other.written).as_bytes()).to_string();
         }
         merged.failed_read = merged.failed_read.or_else(|| other.failed_read.clone());
@@ -162,6 +165,7 @@ pub fn merge<'a>(own: CacheReport, others: impl Iterator<Item = &'a CacheReport>
             merged.phase = if merged.phase == CachePhase::Ready { CachePhase::Filling } else { merged.phase };
             continue;
         }
+        // This node caches the same files, so its phase and its amounts count too.
         merged.phase = merged.phase.min(other.phase);
         if engines::definition(&other.engine).is_some_and(|engine| engine.distributed) {
             merged.cached_bytes = merged.cached_bytes.saturating_add(other.cached_bytes);
@@ -179,7 +183,7 @@ pub fn merge<'a>(own: CacheReport, others: impl Iterator<Item = &'a CacheReport>
 
 /// Merges the nodes' load reports: progress is summed, and the phase is that of the least advanced node.
 pub fn merge_loads(root: &str, reported: &[LoadReport]) -> LoadReport {
-    let sum = |of: fn(&Progress) -> u64| reported.iter().map(|load| of(&load.progress)).sum();
+    let sum = |field: fn(&Progress) -> u64| reported.iter().map(|load| field(&load.progress)).sum();
     let progress = Progress {
         files_done: sum(|progress| progress.files_done),
         files_total: sum(|progress| progress.files_total),
@@ -190,11 +194,13 @@ pub fn merge_loads(root: &str, reported: &[LoadReport]) -> LoadReport {
         bottleneck: None,
         nodes: None,
     };
-    let is_over = !reported.is_empty() && reported.iter().all(|load| load.phase != LoadPhase::Loading);
-    let phase = match reported.iter().any(|load| load.phase == LoadPhase::Failed) {
-        _ if !is_over => LoadPhase::Loading,
-        true => LoadPhase::Failed,
-        false => LoadPhase::Done,
+    let all_have_ended = !reported.is_empty() && reported.iter().all(|load| load.phase != LoadPhase::Loading);
+    let phase = if !all_have_ended {
+        LoadPhase::Loading
+    } else if reported.iter().any(|load| load.phase == LoadPhase::Failed) {
+        LoadPhase::Failed
+    } else {
+        LoadPhase::Done
     };
     let no_node_connected = || Problem {
         reason: Reason::NodeAway,
@@ -236,10 +242,11 @@ pub enum MigratePhase {
 pub struct MigrateReport {
     pub phase: MigratePhase,
     pub progress: Progress,
-    /// With `Done`: bytes taken from the previous copy at the target instead of the sources.
+    /// Set in phase `Done`: the bytes that were taken from the previous copy at the target instead of the sources.
     #[serde(default)]
     pub unchanged_bytes: u64,
-    /// With `Done`: the target's option `endpoint`, which users may edit while the copy runs.
+    /// Set in phase `Done`: the value of the target's option `endpoint` that the copy used. It is reported because
+    /// users may edit the option while the copy runs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub endpoint: Option<String>,
     /// With `Done`: the version at the target.
@@ -262,7 +269,7 @@ pub struct MigrateReport {
 #[serde(default)]
 pub struct PassResult {
     pub changes: Changes,
-    /// Set by a pass that has copied. Read it with [`Self::account`].
+    /// The tally of the files at both ends, set by a pass that has copied. Read it with [`Self::account`].
     #[serde(skip_serializing_if = "Option::is_none")]
     pub account: Option<Account>,
     /// For an estimate: what the pass would move. Older agents leave it out.
@@ -277,10 +284,10 @@ pub struct PassResult {
     /// The counts and the names of the files in which the pass's `compared_versions` differ.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub version_changes: Option<Box<(Changes, Summary)>>,
-    /// The pass has selected no file, and the sources have none without their filters either.
+    /// The sources are really empty: the pass found no file, and would find none without the sources' filters either.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_empty_sources: bool,
-    /// A file of a mirror got other contents of the same size and time.
+    /// The pass has changed the contents of a mirror's file, while the file's size and time stayed the same.
     pub has_rewrites: bool,
     /// The first few paths of other people's files at the target.
     pub foreign: Vec<String>,
@@ -294,7 +301,7 @@ pub struct PassResult {
     /// read those files.
     #[serde(skip)]
     pub has_metadata: bool,
-    /// The paths in `foreign` that are inside a table or a marked directory.
+    /// Those paths in `foreign` (other people's files) that are inside a table or a directory with a completion marker.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub foreign_in_tables: Vec<String>,
     /// Warnings from the metadata files about what programs would notice after a cutover. `None` if those files were
@@ -311,25 +318,27 @@ pub struct PassResult {
     /// pass continues.
     #[serde(skip)]
     pub restores: Restores,
-    /// The names at the top of the source that Fluvial reserves at the top of a Storage.
+    /// The source's top-level names that collide with names which Fluvial reserves at the top of a Storage.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub reserved: Vec<String>,
-    /// What the copy has of its kept versions. `None` if the pass had no versions to keep, or has changed nothing.
+    /// Which of its earlier versions the copy still has. `None` if the pass had no versions to keep, or changed
+    /// nothing.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub inventory: Option<Inventory>,
     /// Like [`ScanReport::folders`], if the pass has listed the folders itself.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub folders: Vec<SourceFolder>,
-    /// A pod that was found on the target's claim when the pass ended.
+    /// A pod that was using the target's PersistentVolumeClaim when the pass ended.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub target_user: Option<String>,
-    /// Like [`ServeReport::source_users`], if the pass has read the claims itself.
+    /// Like [`ServeReport::source_users`], if the pass has read the PersistentVolumeClaims itself and not via a relay.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub source_users: Option<BTreeSet<String>>,
 }
 
 impl PassResult {
-    /// The account of the pass. Older agents send none, so theirs is made from their counts and their report.
+    /// The pass's tally of the files at both ends. Older agents send none, so it is then rebuilt from their counts of
+    /// changes and their file report.
     pub fn account(&self) -> Account {
         self.account.unwrap_or_else(|| {
             let mut account = Account::of_report(self.changes.at_source(), &self.files);
@@ -339,7 +348,8 @@ impl PassResult {
     }
 }
 
-/// The result of checking or writing a claim. A refusal is a problem with the reason `Overlap` or `NotOwner`.
+/// The result of checking or writing a copy's ownership record (claim). A refusal is a problem with the reason
+/// `Overlap` or `NotOwner`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ClaimReport {
@@ -347,13 +357,14 @@ pub struct ClaimReport {
     pub is_missing: bool,
     /// The claim was refused, but the copy's files are still those that the hub has recorded.
     pub has_known_files: bool,
-    /// The claim lacks a pass that the hub knows of, as when a volume is restored from a snapshot.
+    /// The stored claim is older than the last pass that the hub knows of, as when a volume is restored from a
+    /// snapshot.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_behind: bool,
     pub problem: Option<Problem>,
 }
 
-/// What a copy has of its kept versions.
+/// Which of a copy's earlier versions are complete, and how much space their set-aside files take.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Inventory {
     /// The size of the files that are set aside.
@@ -367,7 +378,8 @@ pub struct Inventory {
 pub struct KeepReport {
     /// Set when the work is done. The inventory's versions are the imported ones.
     pub inventory: Option<Inventory>,
-    /// The roots of the candidates whose files are all in the copy, each with a manifest that has digests.
+    /// The candidate versions whose files are all in the copy. Each entry has the candidate's root and an equivalent
+    /// manifest with digests.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub covered: Vec<(String, Version)>,
     pub problem: Option<Problem>,
@@ -435,7 +447,8 @@ pub struct MountReport {
     /// The first file that the mount could not read from its sources, and why.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub unreadable: String,
-    /// The id of the last write hold that the mount has confirmed, because no file was open for writing.
+    /// The id of the last request to stop writing (a "hold") that the mount has confirmed. The mount confirms when no
+    /// file is open for writing.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub held: Option<String>,
     pub problem: Option<Problem>,
@@ -455,7 +468,8 @@ pub struct BackupReport {
 }
 
 impl BackupReport {
-    /// The report of a backup that has written its snapshot.
+    /// The report of a backup that has written its snapshot. If some files failed, the snapshot is reported as
+    /// incomplete, with a problem.
     pub fn finished(progress: Progress, written: WrittenSnapshot) -> Self {
         let Some(files) = written.files.as_ref().filter(|files| files.failed > 0) else {
             return Self { progress, written: Some(written), ..Self::default() };
@@ -580,7 +594,7 @@ pub struct AgentReport {
     /// Whether the machine still has the directory of an external engine, which holds secrets.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_engine_data: bool,
-    /// For a node: the uids of the datasets that its pods have mounted.
+    /// For a node's agent: the uids of the datasets that the node's pods have mounted.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub mounted: BTreeSet<String>,
     pub nodes: Vec<NodeUsage>,

@@ -18,7 +18,7 @@ pub(crate) const MAX_PAUSE: u64 = 600;
 /// How many recent batches each report contains, so that a hub that misses some reports still learns their paths.
 const KEPT_BATCHES: usize = 16;
 
-/// How often a follower lists its source and its mirror.
+/// How often a follower (a sync that keeps running) lists its source and its mirror.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Pace {
     pub interval_seconds: Option<u32>,
@@ -27,15 +27,18 @@ pub struct Pace {
 }
 
 impl Pace {
-    /// The seconds to wait after `quiet_seconds` without a change. By default each pause is twice the one before.
+    /// The seconds to wait before the next listing, after `quiet_seconds` without a change. Without a configured
+    /// interval, each pause is twice the one before, up to `MAX_PAUSE`.
     pub fn pause(self, quiet_seconds: u64) -> u64 {
-        let least = self.pass_seconds.saturating_mul(5).clamp(MIN_PAUSE, MAX_PAUSE);
-        // After n doubling pauses, `least * (2^n - 1)` seconds have passed. Solve that for n.
-        let doubled = least << (quiet_seconds.min(2 * MAX_PAUSE) / least + 1).ilog2();
+        // The first pause is as long as five passes, within the bounds.
+        let first_pause = self.pass_seconds.saturating_mul(5).clamp(MIN_PAUSE, MAX_PAUSE);
+        // After n doubling pauses, `first_pause * (2^n - 1)` seconds have passed. Solve that for n.
+        let doublings = (quiet_seconds.min(2 * MAX_PAUSE) / first_pause + 1).ilog2();
+        let doubled = first_pause << doublings;
         self.interval_seconds.map_or(doubled.min(MAX_PAUSE), |seconds| seconds.max(1).into())
     }
 
-    /// How long a poll may take before it counts as failed.
+    /// How many seconds a poll may take before it counts as failed: the time of two passes, plus a tolerance.
     pub fn time_limit(self, quiet_seconds: u64) -> u64 {
         tolerance(self.pause(quiet_seconds)) + 2 * self.pass_seconds
     }
@@ -44,13 +47,14 @@ impl Pace {
     /// missed.
     pub(crate) fn lag(self, quiet_seconds: u64) -> u64 {
         let pause = self.pause(quiet_seconds);
-        let listings = 2 * self.pass_seconds;
-        if listings > tolerance(pause) { pause + listings } else { pause }
+        // A poll lists both the source and the mirror. That time is ignored if it is within the tolerance.
+        let listing_seconds = 2 * self.pass_seconds;
+        if listing_seconds > tolerance(pause) { pause + listing_seconds } else { pause }
     }
 }
 
-/// By how many seconds a reported lag may be inaccurate. The tolerance avoids frequent updates, each of which is a
-/// write to the store.
+/// By how many seconds a reported lag may be inaccurate: a tenth of it, but at least 10. The tolerance avoids frequent
+/// updates, each of which is a write to the store.
 pub(crate) fn tolerance(lag: u64) -> u64 {
     (lag / 10).max(10)
 }
@@ -72,7 +76,7 @@ pub struct WatchReport {
 }
 
 impl WatchReport {
-    /// Adds a batch of prefixes.
+    /// Adds a batch of prefixes, and drops the oldest batches if the report has too many of them or grows too large.
     pub fn push(&mut self, batch: Vec<String>) {
         self.count += 1;
         self.batches.push(batch);
@@ -85,13 +89,14 @@ impl WatchReport {
     /// Returns the prefixes that were reported after `cursor`, and moves the cursor to the end. An empty cursor is at
     /// the start of the current session. If batches were missed, the result is the prefix of all paths.
     pub(crate) fn read(&self, cursor: &mut String) -> Vec<String> {
-        let read = match cursor.split_once('/') {
+        // A cursor is `SESSION/COUNT`. If it is from another session, the number of batches read is unknown.
+        let batches_read = match cursor.split_once('/') {
             Some((session, count)) if session == self.session => count.parse::<u64>().ok(),
             Some(_) => None,
             None => Some(0),
         };
         *cursor = format!("{}/{}", self.session, self.count);
-        let unread = read.and_then(|read| usize::try_from(self.count.checked_sub(read)?).ok());
+        let unread = batches_read.and_then(|read| usize::try_from(self.count.checked_sub(read)?).ok());
         match unread.and_then(|unread| self.batches.len().checked_sub(unread)) {
             Some(first) => self.batches[first..].concat(),
             None => vec![ANYWHERE.to_owned()],

@@ -22,8 +22,9 @@ use crate::tenancy::{detached, lending};
 /// store.
 const SEEN_PRECISION: SignedDuration = SignedDuration::from_hours(1);
 
-/// If a rule's scans are further apart than this, the rule has thousands of datasets or a long interval. Its datasets
-/// then get no extra scan when the cluster that scanned them becomes unreachable.
+/// A dataset whose scheduled scans are further apart than this gets no extra scan when its cluster is unreachable.
+///
+/// Such a gap means that the dataset's CopyRule covers thousands of datasets or has a long interval.
 const PACED_SCANS: SignedDuration = SignedDuration::from_mins(11);
 
 /// Which agent can run a Storage's health check.
@@ -53,6 +54,7 @@ pub fn choose_checker<'a>(storage: &'a Storage, clusters: &'a BTreeMap<String, C
         let advice = if storage.is_local() { "" } else { &advice };
         return HealthChecker::Nobody(Reason::ClusterRemoved, format!("its cluster {own_cluster} was removed{advice}"));
     };
+    // Any agent can open a bucket, unless its Secrets are stored in one particular cluster.
     let is_reachable_by_all = !storage.is_local()
         && endpoint.iter().flat_map(|endpoint| endpoint.secrets.values()).all(|secret| secret.cluster.is_empty());
     let is_ready = |cluster: &Cluster| cluster.state() == ClusterState::Ready;
@@ -67,8 +69,8 @@ pub fn choose_checker<'a>(storage: &'a Storage, clusters: &'a BTreeMap<String, C
     }
 }
 
-/// Whether most Storages have no connected agent. It is then more likely that the hub is cut off than that the Storages
-/// have failed.
+/// Whether the hub itself seems to be cut off: most Storages, and at least two, have no connected agent. That is more
+/// likely than a failure of all those Storages.
 pub fn is_cut_off(storages: &BTreeMap<String, Storage>) -> bool {
     let unseen =
         storages.values().filter_map(Storage::outage).filter(|outage| outage.reason == Reason::NoAgent).count();
@@ -79,7 +81,7 @@ pub fn is_cut_off(storages: &BTreeMap<String, Storage>) -> bool {
 /// dataset's status changed.
 pub fn record_health_check(dataset: &mut Dataset, storage: &str, uri: &str, has_files: bool, began: Timestamp) -> bool {
     let is_checked_copy = |copy: &DatasetCopy| copy.storage == storage && copy.uri == uri;
-    // A copy that is the source may have been emptied on purpose.
+    // If the dataset is empty and this copy is its source, the copy is rightly empty and must not count as missing.
     let is_emptied = |status: &DatasetStatus| {
         status.files == 0 && status.homes.iter().any(|copy| is_checked_copy(copy) && dataset.has_source_in(copy))
     };
@@ -93,6 +95,7 @@ pub fn record_health_check(dataset: &mut Dataset, storage: &str, uri: &str, has_
     if copy.state != CopyState::Ready || copy.files == 0 || copy.keeping.pass.is_some() || copy.verified_time >= began {
         return false;
     }
+    // Record a new outage if the files are gone. If they are there, end that outage and refresh `seenTime`.
     let was_missing = copy.outage.as_ref().is_some_and(|outage| outage.is_missing());
     if !has_files && !was_missing {
         let message = format!("Storage {storage} answers, and has no file of it");
@@ -112,7 +115,8 @@ pub fn is_stale(seen: Timestamp, now: Timestamp) -> bool {
     now.duration_since(seen).abs() > SEEN_PRECISION
 }
 
-/// Brings the outages of a dataset's copies and sources up to date.
+/// Brings the outages of a dataset's copies and sources up to date, and requests a scan if it is unclear whether the
+/// sources still answer.
 pub(crate) fn reconcile(
     dataset: &Dataset,
     status: &mut DatasetStatus,
@@ -120,6 +124,7 @@ pub(crate) fn reconcile(
     clusters: &BTreeMap<String, Cluster>,
     now: Timestamp,
 ) {
+    // Each copy takes over its Storage's outage, except a copy whose files were found to be missing.
     for copy in status.homes.iter_mut().filter(|copy| !copy.outage.as_ref().is_some_and(|outage| outage.is_missing())) {
         let outage = storages.get(&copy.storage).and_then(Storage::outage);
         copy.claim.has_returned |= copy.outage.is_some() && outage.is_none() && copy.claim.changed_at > 0;
@@ -131,9 +136,9 @@ pub(crate) fn reconcile(
 
     // If the cluster that scanned the sources is gone or unreachable, their bucket may have failed too. A scan by
     // another cluster shows whether it has.
-    let lister = status.source_cluster.as_ref().map(|name| clusters.get(name));
-    let is_doubtful =
-        lister.is_some_and(|cluster| cluster.is_none_or(|cluster| cluster.state() == ClusterState::Unreachable));
+    let scanning_cluster = status.source_cluster.as_ref().map(|name| clusters.get(name));
+    let is_doubtful = scanning_cluster
+        .is_some_and(|cluster| cluster.is_none_or(|cluster| cluster.state() == ClusterState::Unreachable));
     // When rules cover very many datasets, each dataset waits for its scheduled scan instead.
     let next_and_last_scan =
         status.protection.as_ref().and_then(|protection| protection.scan_time).zip(status.scanned_time);
@@ -162,6 +167,8 @@ fn source_outage(
     if let Some(why) = detached::refusal(dataset) {
         return Some(why);
     }
+
+    // Return early if nothing is down, or if a cache engine is the dataset's source.
     let cluster = clusters.get(name);
     let is_away = !cluster.is_some_and(route::is_available);
     let has_outage = || storages.values().any(|storage| storage.outage().is_some());
@@ -169,16 +176,22 @@ fn source_outage(
     if !(is_away || has_copy_in_outage || has_outage()) || status.engines.iter().any(|engine| engine.source) {
         return None;
     }
+
+    // A source that lies in a copy shares that copy's outage.
     let copy_with_source = status.homes.iter().find(|copy| copy.outage.is_some() && dataset.has_source_in(copy));
     if let Some(outage) = copy_with_source.and_then(|copy| copy.outage.as_ref()) {
         return Some(outage.message.clone());
     }
+
+    // Local sources are unreachable exactly when their cluster is.
     let endpoints = mount_endpoints(dataset);
     if endpoints.iter().any(|endpoint| endpoint.uri.is_local()) {
         let state =
             cluster.map_or_else(|| "was removed".to_owned(), |cluster| format!("is {}", cluster.state().as_str()));
         return is_away.then(|| format!("its cluster {name} {state}"));
     }
+
+    // Remote sources count as down if a Storage on their server is down, unless a scan has succeeded since.
     storages.values().find_map(|storage| {
         let outage = storage.outage().filter(|outage| outage.reason == Reason::Unreachable)?;
         let down = sites::endpoint_of(storage)?;

@@ -17,7 +17,7 @@ use crate::kinds::datamigrate::{Leg, LegKind};
 use crate::kinds::link::{LinkCapacity, LinkEnd, LinkSpec, MIN_BANDWIDTH};
 use crate::kinds::{Cluster, DataMigrate, Link, OperationPhase, Site};
 
-/// The floor for a rate allocation whose lease has expired, in bytes per second.
+/// The lowest rate, in bytes per second, to which a transfer is slowed when its bandwidth lease has expired.
 pub const FLOOR: u64 = 64 << 10;
 
 /// A data transfer that is under way.
@@ -32,7 +32,8 @@ pub struct Transfer {
 }
 
 impl Transfer {
-    /// The transfer of a migration, if it is executing.
+    /// The transfer of a migration, if it is executing. A migration with several targets has none, since its parts move
+    /// the data.
     pub fn of(operation: &DataMigrate) -> Option<Self> {
         if operation.fans_out() {
             return None;
@@ -43,17 +44,19 @@ impl Transfer {
     }
 }
 
-/// The two ends of a leg, in the form in which Links are matched against them. `None` if both ends are in the same
-/// place.
+/// The two ends of a leg, in the form in which Links are matched against them. `None` if the ends are so close together
+/// that no Link applies.
 fn ends(clusters: &BTreeMap<String, Cluster>, from: &Site, to: &Site) -> Option<[Site; 2]> {
     let mut ends = [from.labelled(clusters), to.labelled(clusters)];
     let [from, to] = &ends;
+    // An end outside any cluster is compared by its cloud and region.
     if from.cluster.is_empty() || to.cluster.is_empty() {
         return (!from.is_beside(to)).then_some(ends);
     }
     if from.cluster != to.cluster {
         return Some(ends);
     }
+    // Both ends belong to the same cluster, but they may still be in different clouds or regions.
     let in_two_regions = from.region != to.region && !from.region.is_empty() && !to.region.is_empty();
     if (from.cloud == to.cloud || from.is_in(&to.cloud)) && !in_two_regions {
         return None;
@@ -64,7 +67,7 @@ fn ends(clusters: &BTreeMap<String, Cluster>, from: &Site, to: &Site) -> Option<
     Some(ends)
 }
 
-/// Whether bytes between two sites are known to stay in one place.
+/// Whether two sites are known to be so close together that data between them crosses no Link.
 pub(crate) fn is_one_place(clusters: &BTreeMap<String, Cluster>, from: &Site, to: &Site) -> bool {
     from.is_known() && to.is_known() && ends(clusters, from, to).is_none()
 }
@@ -128,7 +131,8 @@ pub fn shares(
     for (name, _) in caps_by_transfer.iter().flatten() {
         *transfers_by_link.entry(name).or_default() += 1;
     }
-    // A cap is at least 64 KiB/s and fewer transfers than that run concurrently, so no allocation is zero.
+    // Divide each cap equally. A cap is at least 65,536 bytes per second, and there are fewer transfers than that, so
+    // no share rounds down to zero.
     let share = |(name, cap): &(String, u64)| (cap / transfers_by_link.get(name.as_str()).copied().unwrap_or(1)).max(1);
     caps_by_transfer.iter().map(|link_caps| link_caps.iter().map(share).min()).collect()
 }
@@ -148,15 +152,19 @@ pub struct Forecast {
     pub reasons: Vec<String>,
 }
 
-/// Estimates the minimum duration of a route from the Links' caps.
+/// Estimates the minimum duration of a route from the Links' caps, and lists the caps, prices and time windows that
+/// affect the route.
 #[allow(clippy::cast_precision_loss, reason = "figures for people")]
 pub fn forecast(links: &BTreeMap<String, Link>, clusters: &BTreeMap<String, Cluster>, legs: &[Leg]) -> Forecast {
+    // Sum the bytes that cross each Link.
     let mut loads = BTreeMap::new();
     for leg in legs {
         for (name, link) in links_between(links, clusters, &leg.from, &leg.to) {
             loads.entry(name).or_insert((link, 0.0)).1 += leg.bytes as f64;
         }
     }
+
+    // The Link that needs the longest for its bytes determines the duration.
     let times = loads
         .iter()
         .filter_map(|(name, (link, bytes))| link.spec.highest_cap().map(|cap| (bytes / cap as f64, name, cap)));
@@ -167,6 +175,8 @@ pub fn forecast(links: &BTreeMap<String, Link>, clusters: &BTreeMap<String, Clus
             .reasons
             .push(format!("link {name} carries at most {cap} bytes per second, for all transfers together"));
     }
+
+    // Mention the Links that have a price or time windows.
     let prices: BTreeMap<_, _> = legs.iter().filter_map(|leg| leg.link.as_ref().zip(leg.price_per_gb)).collect();
     forecast.reasons.extend(prices.iter().map(|(name, price)| format!("link {name} costs {price} per GB")));
     let timed = loads.iter().filter(|(_, (link, _))| !link.spec.windows.is_empty());
@@ -192,8 +202,8 @@ fn price<'a>(
 ) -> Option<Price<'a>> {
     let priced = |(name, link): (&'a str, &'a Link)| Some((link.spec.egress_price_per_gb?, name, &link.spec));
     if !from.is_known() || !to.is_known() {
-        // For a store whose site is unknown, only a Link with `*` at that end gives a price, and only if no other
-        // possible Link has a higher price.
+        // With an unknown site, take the most expensive Link that might apply. Its price is used only if the Link is
+        // certain to apply, because it has `*` at the unknown end.
         let may_hold = |end: &str, site: &Site| !site.is_known() || LinkEnd::of(end).holds(site, clusters);
         let all = links.iter().filter_map(|(name, link)| priced((name, link)));
         let possible = all.filter(|(.., link)| may_hold(&link.from, from) && may_hold(&link.to, to));
@@ -217,7 +227,7 @@ fn price<'a>(
     }
 }
 
-/// A leg with its price and cost.
+/// Builds the leg that moves `bytes` from one site to another, with its price and cost if they are known.
 #[allow(clippy::cast_precision_loss, reason = "an estimate")]
 pub(crate) fn leg(
     links: &BTreeMap<String, Link>,

@@ -1,4 +1,4 @@
-//! ③ Where a cluster's cache gets a version: from a place that its agent opens, or else through a relay.
+//! ③ Where a cluster's cache gets a version: directly from a source or copy, or else through another agent (a relay).
 //!
 //! A relay serves a source or a copy of its own cluster, or that cluster's cache of the version.
 //!
@@ -24,7 +24,7 @@ pub(crate) enum CacheRoute<'a> {
 #[derive(Debug, Clone)]
 pub(crate) struct Relayed<'a> {
     pub owner: &'a str,
-    /// What the agent serves. `None` for its cluster's cache.
+    /// The source or copy that the agent serves. `None` if it serves its cluster's cache.
     pub source: Option<&'a Source>,
     pub path: Path,
     /// The state of the agent's cluster, if it cannot serve at present.
@@ -57,8 +57,10 @@ pub(crate) struct Search<'a> {
 }
 
 impl<'a> Search<'a> {
-    /// Chooses between a relay and `nearest`, the place that the cluster would open itself. A folder of another machine
-    /// is opened only if no relay is possible, since the same path may be another folder there.
+    /// Chooses between a relay and `nearest`, the source or copy that the cluster would open itself.
+    ///
+    /// A folder of another machine is opened directly only if no relay is possible, since the same path may be another
+    /// folder on this machine.
     ///
     /// # Errors
     /// Why there is no route, as a phrase whose subject is the cluster.
@@ -75,14 +77,15 @@ impl<'a> Search<'a> {
         })
     }
 
-    /// The best relay: of a source or a copy, else of a cache. If none can serve at present, one is still returned, so
-    /// that the cache stays as it is and waits.
+    /// Chooses the best relay. A relay of a source or copy is preferred to one of a cache. If none can serve at
+    /// present, an unavailable one is returned, so that the cache stays as it is and waits.
     ///
     /// # Errors
     /// Why the first candidate was refused, if there was one.
     pub(crate) fn relay(&self) -> Result<Relayed<'a>, Option<String>> {
         let mut refusal = None;
         let mut waiting = None;
+        // The candidates are other clusters' sources and copies, then their complete caches if the reader can use them.
         let places = self.relayable().map(|(owner, source)| (owner, Some(source)));
         let lacks_files = self.caches.binary_search(&self.reader).is_err();
         let caches = if lacks_files && !self.has_engine() { self.caches } else { &[] };
@@ -98,7 +101,8 @@ impl<'a> Search<'a> {
         waiting.ok_or(refusal)
     }
 
-    /// Whether the cluster's agent should find out if it reaches `source`, because a relay could take its place.
+    /// Whether the reader's agent should test its connection to `source`. That is useful if the source belongs to
+    /// another cluster, and a relay could be used instead.
     pub(crate) fn is_in_doubt(&self, source: &Source) -> bool {
         let is_own = source.cluster.as_deref().is_none_or(|owner| {
             let is_local = source.endpoints.iter().all(|endpoint| endpoint.uri.is_local());
@@ -116,7 +120,7 @@ impl<'a> Search<'a> {
         self.dataset.status.as_ref().is_some_and(|status| status.engine_in(self.reader).is_some())
     }
 
-    /// The places of other clusters, each with its cluster.
+    /// The sources and copies that other clusters could relay to the reader, each with the name of its cluster.
     fn relayable(&self) -> impl Iterator<Item = (&'a str, &'a Source)> {
         let sources = if self.has_engine() { &[] } else { self.sources };
         sources
@@ -131,7 +135,8 @@ impl<'a> Search<'a> {
     fn through(&self, owner: &'a str, source: Option<&'a Source>) -> Result<Relayed<'a>, String> {
         let cluster = self.clusters.get(owner).filter(|cluster| cluster.metadata.deletion_timestamp.is_none());
         let cluster = cluster.ok_or("it was removed")?;
-        if !self.scope.may_use(owner, source.is_some_and(|source| !source.reached_by(""))) {
+        let needs_own_machine = source.is_some_and(|source| !source.reached_by(""));
+        if !self.scope.may_use(owner, needs_own_machine) {
             return Err(self.scope.refusal(Some(owner)));
         }
         let needed = [features::RELAYED_CACHES.to_owned()];

@@ -11,8 +11,9 @@ use crate::routing::route::{self, Source};
 /// The most fallbacks for one version. Each failing fallback may delay a read by three seconds.
 pub const MAX_FALLBACKS: usize = 3;
 
-/// The places among `sources` that the agent of `cluster` can read instead of `first`, nearest first. If there are too
-/// many, places in different clusters are preferred, because one outage may affect all places of a cluster.
+/// Chooses the fallbacks among `sources` that the agent of `cluster` can read instead of `first`, nearest first.
+///
+/// If there are too many, those in different clusters are preferred, because one outage may affect a whole cluster.
 pub fn choose(first: &Source, sources: &[Source], cluster: &Cluster) -> Vec<Fallback> {
     if !features::supports(cluster, features::READ_FALLBACKS) {
         return Vec::new();
@@ -23,6 +24,8 @@ pub fn choose(first: &Source, sources: &[Source], cluster: &Cluster) -> Vec<Fall
             && source.identity_refusal(cluster).is_none()
             && features::needed_to_read(&source.endpoints).iter().all(|feature| features::supports(cluster, feature))
     };
+
+    // Rank the usable sources by nearness, and note for each whether a nearer one is in the same cluster.
     let mut remaining: Vec<Source> = sources.iter().filter(is_usable).cloned().collect();
     let mut ranked = Vec::new();
     let mut clusters = BTreeSet::from([first.cluster.clone()]);
@@ -31,10 +34,11 @@ pub fn choose(first: &Source, sources: &[Source], cluster: &Cluster) -> Vec<Fall
         remaining.retain(|source| source.endpoints != next.endpoints);
         if !confuses_secrets(&used_endpoints, &next.endpoints) {
             used_endpoints.extend(next.endpoints.iter().cloned());
-            ranked.push((ranked.len(), !clusters.insert(next.cluster.clone()), next));
+            let shares_cluster = !clusters.insert(next.cluster.clone());
+            ranked.push((ranked.len(), shares_cluster, next));
         }
     }
-    // Keep those without an outage and in further clusters, and then restore the order of nearness.
+    // Prefer sources without an outage, then those in a cluster of their own. Then restore the order of nearness.
     ranked.sort_by_key(|(_, shares_cluster, source)| (source.has_outage, *shares_cluster));
     ranked.truncate(MAX_FALLBACKS);
     ranked.sort_by_key(|(rank, ..)| *rank);

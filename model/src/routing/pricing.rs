@@ -22,7 +22,7 @@ pub(crate) struct Rate {
     pub(crate) is_unknown: bool,
     /// The sum of the prices that are known.
     pub(crate) per_gb: f64,
-    /// Whether any leg moves data between different places.
+    /// Whether any leg moves data between sites that are not known to be next to each other.
     pub(crate) travels: bool,
 }
 
@@ -38,7 +38,8 @@ impl Prices<'_> {
         bandwidth::leg(self.links, self.sites.clusters, kind, from, to, bytes)
     }
 
-    /// Whether a route at the rate `new` is worth a detour or a wait.
+    /// Whether the rate `new` saves money compared with `old`, which makes its route worth a detour or a wait. A free
+    /// route also beats an unknown price if any Link charges for traffic.
     pub(crate) fn saves(&self, old: Rate, new: Rate) -> bool {
         let has_prices = || self.links.values().any(|link| link.spec.egress_price_per_gb > Some(0.0));
         !new.is_unknown && (new.per_gb < old.per_gb || (old.is_unknown && new.per_gb == 0.0 && has_prices()))
@@ -55,8 +56,8 @@ impl Prices<'_> {
         }
     }
 
-    /// The traffic of a pass through the agent when only totals are known. All reads are attributed to the most
-    /// expensive source.
+    /// Estimates the traffic of a pass whose data all goes through the agent, from the totals `read` and `written`. All
+    /// reads are attributed to the most expensive source.
     pub(crate) fn through_agent(&self, route: &Route, read: Payload, written: Payload) -> Traffic {
         let reader = self.reader(route);
         let sources = self.sites.of_source(&route.source);
@@ -99,6 +100,7 @@ impl Prices<'_> {
         {
             legs.push(self.leg(LegKind::ServerSide, source, &store, traffic.copied.bytes));
         }
+        // The bytes that are read at one site, or at all sites for `None`.
         let read_at = |site: Option<&Site>| {
             let chosen =
                 sources.iter().zip(&traffic.read).filter(|(located, _)| site.is_none_or(|site| site == *located));
@@ -120,7 +122,8 @@ impl Prices<'_> {
         legs
     }
 
-    /// The Storage whose request prices apply to a location: the one around it, or one on the same server.
+    /// The Storage whose request prices apply to `endpoint`: the Storage that contains it, or else one with prices on
+    /// the same server.
     fn price_list(&self, endpoint: &Endpoint) -> Option<&Storage> {
         let has_prices = |storage: &&Storage| {
             storage.spec.price_per_thousand_reads.or(storage.spec.price_per_thousand_writes).is_some()
@@ -144,13 +147,14 @@ impl Prices<'_> {
         endpoint.uri.is_object_store().then(|| Requests { uri: endpoint.uri.to_string(), reads, writes, cost })
     }
 
-    /// The requests for listing `files` files `count` times, if they are in an object store.
+    /// The requests for listing `files` files `count` times, if they are in an object store. A page of a listing is
+    /// priced as a write.
     pub(crate) fn listings(&self, endpoint: &Endpoint, files: u64, count: u64) -> Option<Requests> {
         self.requests(endpoint, 0, (files / PAGE + 1).saturating_mul(count))
     }
 
-    /// A note if the requests to a store have no price. Unlike a leg without a price, such requests do not make the
-    /// total cost unknown.
+    /// Returns a note for the user if `endpoint` is in an object store whose requests lack a price. Unlike a leg
+    /// without a price, such requests do not make the total cost unknown.
     fn uncharged(&self, endpoint: &Endpoint) -> Option<String> {
         let prices = self.price_list(endpoint).map(|storage| &storage.spec);
         let is_priced =
@@ -191,13 +195,14 @@ impl Prices<'_> {
         }
     }
 
-    /// Adds the archived objects to a plan that [`Self::fill`] has filled. If the pass `restores` them, their price is
-    /// added to the plan's cost.
+    /// Adds the counts of archived objects to a plan that [`Self::fill`] has filled. If `restores` is set, the price of
+    /// restoring them is added to the plan's cost.
     #[allow(clippy::cast_precision_loss, reason = "an estimate")]
     pub(crate) fn add_archived(&self, plan: &mut MigratePlan, route: &Route, traffic: &Traffic, restores: bool) {
         for (source, objects) in
             route.source.endpoints.iter().zip(&traffic.archived).filter(|(_, archived)| archived.requests > 0)
         {
+            // Restoring is priced per GB and per thousand objects, by the nearest Storage that has either price.
             let cost = self.storages_at(source).find_map(|Storage { spec, .. }| {
                 let parts = [
                     (objects.bytes as f64 / 1e9, spec.price_per_gb_restored),
@@ -210,6 +215,7 @@ impl Prices<'_> {
             if restores {
                 plan.cost = plan.cost.zip(cost).map(|(sum, cost)| sum + cost);
             }
+            // Warn of side effects and of missing prices.
             if restores && backends::store(source.uri.scheme()).is_some_and(|store| store.restores_in_place) {
                 plan.reasons.push(format!(
                     "restoring moves the objects of {} out of the archive: a fee for early deletion may apply, and a lifecycle \
@@ -231,6 +237,8 @@ impl Prices<'_> {
     /// Fills in the legs, requests, time and cost of a pass over a dataset of `files` files.
     pub(crate) fn fill(&self, plan: &mut MigratePlan, route: &Route, target: &Storage, traffic: &Traffic, files: u64) {
         plan.legs = self.legs(route, target, traffic);
+
+        // Count the requests to each object store.
         let sources = &route.source.endpoints;
         let written_to = sites::endpoint_of(target);
         let listing = Payload { bytes: 0, requests: files / PAGE + 1 };
@@ -239,12 +247,14 @@ impl Prices<'_> {
             let reads = traffic.read.get(index).copied().unwrap_or_default() + traffic.copied;
             self.requests(source, reads.requests, listing.requests.div_ceil(sources.len() as u64))
         });
+        // Reusing a file of the target counts as two reads and one write there.
         let reads = self.read_back(target, traffic) + traffic.copied + traffic.reused + traffic.reused;
         let writes = traffic.written + traffic.copied + traffic.reused + listing + listing;
         plan.requests = at_sources
             .chain(written_to.iter().filter_map(|written| self.requests(written, reads.requests, writes.requests)))
             .collect();
 
+        // Sum the costs. If a leg has no price, the total is unknown and the plan says what the user must declare.
         let located = sources.iter().zip(self.sites.of_source(&route.source));
         let located: Vec<_> = located
             .chain(written_to.iter().map(|written| (written, self.sites.of_target(target, &route.executor))))
@@ -259,13 +269,16 @@ impl Prices<'_> {
         if plan.cost.is_some() {
             plan.reasons.extend(uncharged);
         }
+
+        // Estimate the duration from the Links' caps.
         let forecast = bandwidth::forecast(self.links, self.sites.clusters, &plan.legs);
         plan.seconds = forecast.seconds;
         plan.reasons.extend(forecast.reasons);
     }
 }
 
-/// Advice on what to declare so that a leg gets a price.
+/// Advice on what to declare so that a leg gets a price. `unplaced` is an endpoint whose cloud and region are unknown,
+/// if there is one.
 fn remedy(Leg { from, to, .. }: &Leg, unplaced: Option<&Endpoint>) -> String {
     if (!from.is_known() || !to.is_known())
         && let Some(Endpoint { uri, .. }) = unplaced

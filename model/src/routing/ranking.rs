@@ -65,7 +65,7 @@ pub struct Candidate {
     pub reasons: Vec<String>,
 }
 
-/// All clusters, the best first.
+/// Evaluates every cluster for a job that reads the dataset, and returns the evaluations, the best first.
 pub fn rank(inputs: &Inputs<'_>) -> Vec<Candidate> {
     // Select all eligible clusters: no count, and no previous selection.
     let choice = ClusterChoice { count: None, ..inputs.choice.clone() };
@@ -76,6 +76,8 @@ pub fn rank(inputs: &Inputs<'_>) -> Vec<Candidate> {
         }
         chosen.reasons.get(name).map(|why| why.trim_start_matches("not chosen: ").to_owned())
     };
+
+    // Find the version that the job reads, and the caches, sources and copies that have it.
     let status = inputs.dataset.status.as_ref();
     let (root, total_bytes) = match inputs.version {
         Some(version) => (Some(&version.root), version.bytes),
@@ -88,6 +90,8 @@ pub fn rank(inputs: &Inputs<'_>) -> Vec<Candidate> {
         .map(|root| reads::sources(inputs.dataset, inputs.storages, root))
         .filter(|sources| !sources.is_empty() || !complete.is_empty())
         .unwrap_or_else(|| route::sources(inputs.dataset, inputs.storages));
+
+    // Evaluate each cluster by how much of that version it has cached and how it would get the rest.
     let current = inputs.caches.iter().filter_map(|cache| Some((cache.spec.cluster.as_str(), cache.status.as_ref()?)));
     let cached: BTreeMap<&str, u64> =
         current.filter_map(|(cluster, cache)| Some((cluster, cache.cached_bytes_of(root?)?))).collect();
@@ -140,7 +144,10 @@ pub(crate) fn best_first(a: &Candidate, b: &Candidate) -> Ordering {
         .then(a.cluster.cmp(&b.cluster))
 }
 
-/// Evaluates whether and how a cluster can fetch the missing data.
+/// Completes `candidate` with whether and how its cluster can fetch the missing data, and at what time and cost.
+///
+/// `caches` names the clusters that have the whole version cached. `refused` is the reason why placement excludes this
+/// cluster, if it does.
 fn evaluate(
     inputs: &Inputs<'_>,
     sources: &[Source],
@@ -162,6 +169,8 @@ fn evaluate(
         candidate.reasons.push(why);
         return candidate;
     }
+
+    // Choose the route, and find the sites from which the data would come.
     let sources = route::lent_to(sources, cluster);
     let Inputs { dataset, clusters, grants, .. } = *inputs;
     let scope = Scope::of(grants, &dataset.metadata);
@@ -191,6 +200,8 @@ fn evaluate(
             return candidate;
         }
     };
+
+    // Estimate the time and the cost of fetching the missing bytes from those sites.
     let agent = sites.of_agent(&name);
     let bytes = candidate.missing_bytes;
     // An assumed site is treated as known here, because a guess is good enough for comparing clusters.

@@ -26,10 +26,12 @@ use crate::uri::Uri;
 pub struct DatasetVersion {
     pub dataset: DatasetKey,
     pub root: Root,
-    /// The version's count of rewrites, which [`http::etag`] needs.
+    /// The version's `rewrites` counter, which grows when files change without a new size or time. It is part of each
+    /// file's [`http::etag`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rewrites: Option<u32>,
-    /// Whether source files must have the recorded modification time. Copies in Storages may have their own.
+    /// Whether a file must still have its recorded modification time to be served. False for copies in Storages, whose
+    /// files may have other times.
     pub check_mtime: bool,
     /// The reader's user name, if the dataset records its readers.
     #[serde(default, skip_serializing_if = "String::is_empty")]
@@ -37,7 +39,8 @@ pub struct DatasetVersion {
 }
 
 impl DatasetVersion {
-    /// Version `root` as read from `source`.
+    /// Describes a read of the version `root` from `source`. Modification times are checked only if `source` is not a
+    /// copy.
     pub fn new(dataset: &Dataset, root: Root, source: &Source) -> Self {
         let meta = &dataset.metadata;
         let rewrites = rewrites(dataset, root);
@@ -58,7 +61,8 @@ impl DatasetVersion {
     }
 }
 
-/// A version's count of rewrites, which [`http::etag`] needs for the version's files.
+/// The `rewrites` counter of the version `root`, which grows when files change without a new size or time. It is part
+/// of each file's [`http::etag`].
 pub fn rewrites(dataset: &Dataset, root: Root) -> Option<u32> {
     dataset.status.as_ref()?.version_of(&root.to_string())?.rewrites
 }
@@ -104,12 +108,14 @@ pub struct Candidate {
     pub cached: bool,
     /// The agent runs on the client's machine.
     pub local: bool,
-    /// Whether the agent is lent the cloud identity that the source needs. True if the source needs none.
+    /// Whether the agent may use the cloud identity that the source needs. True if the source needs none.
     pub is_lent: bool,
 }
 
-/// The root of the manifest that is read for a version reference. A reference that is a full root is used as it is,
-/// unless a copy has since given the version a root with digests.
+/// Resolves a version reference to the root hash of the manifest to read.
+///
+/// A reference that is a full root hash is used as it is, unless a copy has since given the version a newer manifest
+/// with digests.
 ///
 /// # Errors
 /// If the history has no such version.
@@ -128,7 +134,8 @@ pub fn no_copy_left(dataset: &Dataset, root: &str) -> String {
     }
 }
 
-/// Like [`no_copy_left`], for a known version. Looking it up by root could find another version with the same root.
+/// The error message for a known version that no copy holds. Unlike [`no_copy_left`], it does not look the version up
+/// by its root, which several versions may share.
 pub(crate) fn version_gone(dataset: &Dataset, version: &Version) -> String {
     let tag = version.tags.first().map(|tag| format!(" ({tag})")).unwrap_or_default();
     let is_at_sources = dataset.status.as_ref().is_some_and(|status| status.version_at_sources() == Some(version));
@@ -158,20 +165,23 @@ fn gone(dataset: &Dataset, version: &str) -> String {
     )
 }
 
-/// The places from which a version can be read. The dataset's own sources are assumed to hold the current and the last
-/// scanned version. If no place is usable, damaged copies are put first, so that their intact files can still be read.
+/// The copies and own sources from which the version `root` can be read.
+///
+/// The dataset's own sources are assumed to hold the current and the last scanned version. If nothing is usable,
+/// damaged copies are put first, so that their intact files can still be read.
 pub fn sources(dataset: &Dataset, storages: &BTreeMap<String, Storage>, root: Root) -> Vec<Source> {
     let Some(status) = &dataset.status else { return Vec::new() };
     let root = root.to_string();
     let version = status.version_of(&root);
     let is_current = status.root.as_ref() == Some(&root);
     let is_syncing = status.homes.iter().any(|copy| copy.keeping.pass.is_some());
+    // Unless the version is current and stable, a mirror may have set some of its files aside, or may do so soon.
     let outlasts_passes = !is_current || is_syncing || status.kept_versions().any(|kept| kept.root == root);
     let mut sources = route::copies(status, storages, &root, outlasts_passes);
-    if (is_current && status.rollback.is_none())
+    let is_at_own_sources = (is_current && status.rollback.is_none())
         || status.scanned_root.as_ref() == Some(&root)
-        || (version.is_some() && version == status.version_at_sources())
-    {
+        || (version.is_some() && version == status.version_at_sources());
+    if is_at_own_sources {
         sources.extend(route::own_sources(dataset, storages));
     }
     if let Some(version) = version
@@ -182,14 +192,14 @@ pub fn sources(dataset: &Dataset, storages: &BTreeMap<String, Storage>, root: Ro
     sources
 }
 
-/// Whether a place is believed to be readable: it has no outage, and is a copy, or the dataset's own sources without a
+/// Whether `source` is believed to be readable. It must have no outage, and the dataset's own sources must also have no
 /// known problem.
 fn is_usable(status: &DatasetStatus, source: &Source) -> bool {
     !source.has_outage && (source.root.is_some() || status.source_problem().is_none())
 }
 
-/// Like [`sources`], but if none of them is usable, the complete caches of the version come first. Caches themselves
-/// find each other by [`super::cache_routes`].
+/// Like [`sources`], but if none of those is usable, the clusters' complete caches of the version come first. A cache
+/// that fills itself uses [`super::cache_routes`] instead.
 pub fn sources_or_caches(dataset: &Dataset, storages: &BTreeMap<String, Storage>, root: Root) -> Vec<Source> {
     let mut sources = sources(dataset, storages, root);
     if let Some(status) = &dataset.status
@@ -210,11 +220,16 @@ pub fn sources_or_caches(dataset: &Dataset, storages: &BTreeMap<String, Storage>
     sources
 }
 
-/// Like [`sources_or_caches`], for reads of single files. If no place has the whole version, the sources still have those
-/// of its files whose size and time are unchanged, which each read checks.
+/// Like [`sources_or_caches`], for reads of single files.
+///
+/// If nothing has the whole version, the dataset's own sources are returned. They still have the version's unchanged
+/// files, and each read checks the file's size and time.
 pub fn sources_of_files(dataset: &Dataset, storages: &BTreeMap<String, Storage>, root: Root) -> Vec<Source> {
     let whole = sources_or_caches(dataset, storages, root);
-    let Some(status) = dataset.status.as_ref().filter(|_| whole.is_empty()) else { return whole };
+    let status = match &dataset.status {
+        Some(status) if whole.is_empty() => status,
+        _ => return whole,
+    };
     // Once a file was rewritten with the same size and time, a matching size and time no longer prove that a file at
     // the sources belongs to an earlier version.
     let is_recognisable =
@@ -254,6 +269,7 @@ pub fn candidates(
                 continue;
             }
             let is_lent = source.identity_refusal(cluster).is_none();
+            // A folder that may be shared is tried only by the preferred cluster and by clusters with a cache.
             if source.reached_by(name) || (source.maybe_shared && (preferred || cache.is_some())) {
                 let ready = cluster.state() == ClusterState::Ready;
                 let own = source.cluster.as_ref() == Some(name);

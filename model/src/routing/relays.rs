@@ -23,9 +23,9 @@ pub const EXPOSE: &str =
 pub struct Path {
     /// The cluster whose agent serves.
     owner: String,
-    /// Where the reader dials the owner, if anywhere.
+    /// The address at which the reading agent dials the serving agent; empty if there is none.
     address: String,
-    /// Where the owner dials the reader, if anywhere.
+    /// The address at which the serving agent dials the reading agent; empty if there is none.
     pub peer_address: String,
     /// Whether a hub may connect the agents if they cannot connect directly.
     pub through_hub: bool,
@@ -36,10 +36,12 @@ pub struct Path {
 }
 
 impl Path {
-    /// The path as it is now, even if it has no connection left. Work that has begun keeps its relay, and waits.
+    /// The connections that are now allowed from `reader` to the serving cluster `owner`. A path is returned even if
+    /// none is allowed, so that work that has begun keeps its relay and waits.
     pub(crate) fn current(owner: &str, reader: &str, clusters: &BTreeMap<String, Cluster>, scope: Scope<'_>) -> Self {
         let status = |name: &str| clusters.get(name).and_then(|cluster| cluster.status.as_ref());
         let through_hub = hub_refusal(owner, reader, clusters, scope).is_none();
+        // The address at which `caller` can dial the cluster `name`; empty if there is no useful one.
         let address = |name: &str, caller: &str| {
             let address = status(name).map_or("", advertised);
             // If the caller is in another Kubernetes cluster, a Service name leads to the caller's own agent and is
@@ -60,7 +62,7 @@ impl Path {
         }
     }
 
-    /// The reader's half of the path.
+    /// The settings with which the reading agent connects to the serving agent.
     pub fn relay(&self) -> Relay {
         Relay {
             cluster: self.owner.clone(),
@@ -108,6 +110,7 @@ impl Path {
     }
 }
 
+/// The phrase "through a hub" for messages, with the hubs' `limit` in bytes per second if there is one.
 fn through_a_hub(limit: Option<u64>) -> String {
     let limit = limit.map(|bytes| format!(", at up to {}/s", human_bytes(bytes)));
     format!("through a hub{}", limit.unwrap_or_default())
@@ -131,7 +134,7 @@ pub fn between(
     }
 }
 
-/// Why no hub may connect the two agents.
+/// Why no hub may connect the agents of `owner` and `reader`. `None` if a hub may.
 fn hub_refusal(owner: &str, reader: &str, clusters: &BTreeMap<String, Cluster>, scope: Scope<'_>) -> Option<String> {
     [owner, reader].into_iter().find_map(|name| {
         let Some(cluster) = clusters.get(name).filter(|cluster| features::supports(cluster, features::HUB_RELAY)) else {
@@ -164,7 +167,8 @@ pub struct RouteFinding {
     pub advice: &'static str,
 }
 
-/// The routes of a cluster that are not direct. `is_alone` says that the fleet has no other cluster.
+/// The findings about a cluster's routes that cannot use a direct connection. `is_alone` says that the fleet has no
+/// other cluster.
 pub fn findings(status: &ClusterStatus, is_alone: bool) -> Vec<RouteFinding> {
     let finding = |is_fault, problem| RouteFinding { is_fault, problem, advice: EXPOSE };
     let hub = status.hub_relay.as_ref().map(|hub| through_a_hub(hub.bytes_per_second));

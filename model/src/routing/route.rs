@@ -40,15 +40,16 @@ pub struct Source {
     pub maybe_shared: bool,
     /// The copy is updated in place, so its files may come to differ from `root`.
     pub is_mirror: bool,
-    /// The place is known to be unreachable or missing, so it is read only if no other place can be read.
+    /// The source is known to be unreachable or missing, so it is read only if no other source can be read.
     pub has_outage: bool,
     /// A description for messages: `copy in STORAGE` or `the dataset's mounts`.
     pub what: String,
 }
 
 impl Source {
-    /// Whether the agent of `cluster` can reach this source.
+    /// Whether the agent of `cluster` can reach this source. With an empty `cluster`, whether every agent can.
     pub fn reached_by(&self, cluster: &str) -> bool {
+        // Local paths, Kubernetes Services and Secrets that a cluster stores are usable only in that cluster.
         let is_open_to_cluster = |endpoint: &Endpoint| {
             let kept_elsewhere = |owner: &str| !owner.is_empty() && owner != cluster;
             let is_service = self.cluster.is_some() && is_service_name(endpoint.server());
@@ -59,7 +60,7 @@ impl Source {
         self.cluster.as_deref() == Some(cluster) || self.endpoints.iter().all(is_open_to_cluster)
     }
 
-    /// Whether the agent of `cluster` can reach this source, and is lent the cloud identity if the source needs one.
+    /// Whether the agent of `cluster` can reach this source, and may use its cloud identity if the source needs one.
     pub(crate) fn opened_by(&self, cluster: &str, clusters: &BTreeMap<String, Cluster>) -> bool {
         self.reached_by(cluster) && lending::refusal(clusters, cluster, &self.endpoints, Access::Read).is_none()
     }
@@ -74,14 +75,16 @@ impl Source {
         self.opened_by(cluster, clusters) && scope.may_use(cluster, self.is_only_in(cluster))
     }
 
-    /// Why a cluster may not read this source, if the source needs a cloud identity that the cluster does not lend.
+    /// Why the cluster's agent may not read this source with its cloud identity. `None` if it may, or if the source
+    /// needs no identity.
     pub(crate) fn identity_refusal(&self, cluster: &Cluster) -> Option<String> {
         lending::refusal_in(cluster, &self.endpoints, Access::Read)
     }
 }
 
-/// Leaves out the sources that need a cloud identity which the cluster does not lend. If the cluster could then read
-/// nothing, all sources are returned, so that the user sees the refusal with its advice.
+/// Leaves out the sources for which the cluster's agent may not use its cloud identity.
+///
+/// If the cluster could then read nothing, all sources are returned, so that the user sees the refusal with its advice.
 pub fn lent_to<'a>(sources: &'a [Source], cluster: Option<&Cluster>) -> Cow<'a, [Source]> {
     let Some(cluster) = cluster else { return sources.into() };
     let is_lent = |source: &&Source| source.identity_refusal(cluster).is_none();
@@ -92,12 +95,14 @@ pub fn lent_to<'a>(sources: &'a [Source], cluster: Option<&Cluster>) -> Cow<'a, 
     if nearest(&lent, &cluster.metadata.name).is_some() { lent.into() } else { sources.into() }
 }
 
-/// The refusal, if every source that a cluster reaches needs a cloud identity that the cluster does not lend.
+/// Returns a message if the cluster reaches only sources for which it may not use its cloud identity, and otherwise
+/// `None`.
 pub fn lacks_identity(sources: &[Source], cluster: &Cluster) -> Option<String> {
     nearest(&lent_to(sources, Some(cluster)), &cluster.metadata.name)?.identity_refusal(cluster)
 }
 
-/// A copy as a source, whatever its state and version.
+/// Describes a copy as a source to read from, whatever its state and version. `None` if its Storage is unknown or it
+/// has no valid endpoint.
 pub fn copy_source(copy: &DatasetCopy, storages: &BTreeMap<String, Storage>) -> Option<Source> {
     let storage = storages.get(&copy.storage)?;
     Some(Source {
@@ -126,9 +131,10 @@ pub fn sources_to_copy(dataset: &Dataset, storages: &BTreeMap<String, Storage>) 
 /// When a bucket is copied to a bucket, moves the copies in directories to the end, because they lack content types,
 /// user metadata and object tags.
 pub(crate) fn prefer_objects(sources: &mut [Source], target: &Uri) {
-    let is_local = |source: &Source| source.endpoints.iter().all(|endpoint| !endpoint.uri.is_object_store());
-    if target.is_object_store() && sources.iter().any(|source| source.root.is_none() && !is_local(source)) {
-        sources.sort_by_key(is_local);
+    let is_directory = |source: &Source| source.endpoints.iter().all(|endpoint| !endpoint.uri.is_object_store());
+    let dataset_is_in_bucket = sources.iter().any(|source| source.root.is_none() && !is_directory(source));
+    if target.is_object_store() && dataset_is_in_bucket {
+        sources.sort_by_key(is_directory);
     }
 }
 
@@ -145,16 +151,19 @@ pub fn sources(dataset: &Dataset, storages: &BTreeMap<String, Storage>) -> Vec<S
     found
 }
 
-/// The copies that hold a version, the most reliable first. With `outlasts_passes`, a mirror is read together with its
-/// area, so that reads keep working after a pass has replaced the mirror's files.
+/// The copies that hold the version `root`, the most reliable first.
+///
+/// With `outlasts_passes`, a mirror is read together with its directory of set-aside files, so that reads keep working
+/// after a pass has replaced the mirror's files.
 pub(crate) fn copies(
     status: &DatasetStatus,
     storages: &BTreeMap<String, Storage>,
     root: &str,
     outlasts_passes: bool,
 ) -> Vec<Source> {
-    let mut homes: Vec<&DatasetCopy> = status.homes.iter().filter(|copy| copy.holds(root)).collect();
-    homes.sort_by_key(|copy| {
+    let mut holders: Vec<&DatasetCopy> = status.homes.iter().filter(|copy| copy.holds(root)).collect();
+    // Prefer copies that are reachable, have the whole version, are not being replaced, and are not mirrors.
+    holders.sort_by_key(|copy| {
         let has_outage =
             copy.outage.is_some() || storages.get(&copy.storage).is_some_and(|storage| storage.outage().is_some());
         (has_outage, !copy.holds_whole(root), copy.keeping.replaced_by.is_some(), copy.mirror)
@@ -164,7 +173,7 @@ pub(crate) fn copies(
         let kept = || version_source(copy, storages, root);
         if copy.mirror && outlasts_passes { kept().or_else(plain) } else { plain().or_else(kept) }
     };
-    homes.into_iter().filter_map(source).collect()
+    holders.into_iter().filter_map(source).collect()
 }
 
 /// The damaged copies that have files of a version. Each file that is read from such a copy is first checked against
@@ -175,14 +184,14 @@ pub(crate) fn damaged_copies(
     version: &Version,
 ) -> Vec<Source> {
     let is_damaged = |copy: &&DatasetCopy| copy.state == CopyState::Damaged && copy.outage.is_none();
-    let homes = status.homes.iter().filter(is_damaged).filter(|copy| {
+    let damaged = status.homes.iter().filter(is_damaged).filter(|copy| {
         copy.has_files_of(version)
             && (version.digested || copy.root == version.root || copy.kept.contains(&version.root))
     });
-    homes.filter_map(|copy| version_source(copy, storages, &version.root)).collect()
+    damaged.filter_map(|copy| version_source(copy, storages, &version.root)).collect()
 }
 
-/// A source that reads one version from a copy together with the copy's area, whatever the copy's state.
+/// A source that reads the version `root` from a copy and its directory of set-aside files, whatever the copy's state.
 pub(crate) fn version_source(copy: &DatasetCopy, storages: &BTreeMap<String, Storage>, root: &str) -> Option<Source> {
     let area = kept::area(copy, storages.get(&copy.storage)?)?;
     let version = KeptVersion {
@@ -210,14 +219,16 @@ pub(crate) fn own_sources(dataset: &Dataset, storages: &BTreeMap<String, Storage
         has_outage: false,
         what: format!("the mount of {}", engine.name),
     }));
+
+    // The sources are opened directly only if no engine serves them, and the dataset is not detached from its cluster.
     let endpoints = mount_endpoints(dataset);
     if !endpoints.is_empty() && engines().next().is_none() && detached::refusal(dataset).is_none() {
         let cluster = status.and_then(|status| status.source_cluster.clone());
         let is_in_storage =
             owners(&endpoints, storages).iter().any(|owner| cluster.as_ref().is_none_or(|own| own == owner));
-        let is_registered =
+        let is_tied_to_cluster =
             registration::cluster_of(dataset).or(registration::former_cluster_of(dataset)).is_some() || is_in_storage;
-        let maybe_shared = endpoints.iter().any(|endpoint| endpoint.uri.is_local()) && !is_registered;
+        let maybe_shared = endpoints.iter().any(|endpoint| endpoint.uri.is_local()) && !is_tied_to_cluster;
         sources.push(Source {
             endpoints,
             cluster,
@@ -231,7 +242,8 @@ pub(crate) fn own_sources(dataset: &Dataset, storages: &BTreeMap<String, Storage
     sources
 }
 
-/// A running operation's endpoint with the options and Secrets that its Storage has now.
+/// A running operation's target with the options and Secrets that its Storage has now. The target is unchanged if the
+/// Storage is gone or no longer contains it.
 pub fn refreshed_target(target: &Endpoint, storage: Option<&Storage>) -> Endpoint {
     let holds = |storage: &&Storage| Uri::parse(&storage.spec.uri).is_ok_and(|base| base.contains(&target.uri));
     storage.filter(holds).map_or_else(|| target.clone(), |storage| storage_endpoint(storage, target.uri.clone()))
@@ -330,7 +342,8 @@ pub fn choose(
     choose_around(Ends::default(), sources, target, clusters, scope)
 }
 
-/// Like [`choose`], but the `private` ends are reached only by the agents of their own clusters.
+/// Like [`choose`], but assumes that the ends marked in `private` (source, target or both) can be reached only by the
+/// agents of their own clusters.
 pub(crate) fn choose_around(
     private: Ends,
     sources: &[Source],
@@ -362,6 +375,7 @@ pub(crate) fn relayed_by(
 ) -> Result<Route, NoRoute> {
     let mut search = Search { cluster: executor, ..Search::new(target, clusters, scope) };
     let plan = format!("relay from {} by {executor} through {through}", source.what);
+    // Check that each of the two clusters is granted, is available and can open its end.
     for (name, is_only_way) in [(through, source.is_only_in(through)), (executor, search.is_local)] {
         let why = match clusters.get(name) {
             _ if !scope.may_use(name, is_only_way) => {
@@ -379,17 +393,20 @@ pub(crate) fn relayed_by(
         };
         why.into_iter().for_each(|why| search.refuse(format!("{plan}: {why}")));
     }
+
+    // If both can, connect them as though the source belonged to the cluster `through`.
     let served = Source { cluster: Some(through.to_owned()), ..source.clone() };
     let route = if search.refused.reasons.is_empty() { search.relayed(&served) } else { None };
     route.map(|route| Route { source: source.clone(), ..route }).ok_or(search.refused)
 }
 
-/// Whether a Storage is at the name of a Kubernetes Service, which in another cluster would name another server.
+/// Whether a Storage's endpoint is the name of a Kubernetes Service. In another cluster, that name would lead to
+/// another server.
 pub(crate) fn is_service(storage: &Storage) -> bool {
     storage.spec.options.get("endpoint").is_some_and(|server| is_service_name(server))
 }
 
-/// A route on which one agent reaches both ends.
+/// Chooses a route without a relay, on which one agent reaches both ends.
 ///
 /// # Errors
 /// With the reason for every agent, when none does.
@@ -413,11 +430,13 @@ const NOT_RELAYED: &str = "only migrations to Storages are relayed";
 /// The search for a route to one target. It collects the reason why each candidate is refused.
 struct Search<'a> {
     target: &'a Storage,
-    /// The cluster that the target's Storage names.
+    /// The cluster whose agent writes the target. By default it is the one that the target's Storage names.
     cluster: &'a str,
+    /// The target is on a machine's own disks.
     is_local: bool,
     /// The work cannot be relayed.
     needs_one_agent: bool,
+    /// The ends that only the agents of their own clusters can reach.
     private: Ends,
     clusters: &'a BTreeMap<String, Cluster>,
     scope: Scope<'a>,
@@ -468,6 +487,8 @@ impl<'a> Search<'a> {
         None
     }
 
+    /// Finds a route on which one agent both reads `source` and writes the target.
+    ///
     /// Tries the target's agent, and then the source's agent. If the target is a bucket whose cluster is not granted,
     /// any granted cluster is tried too.
     fn by_one_agent(&mut self, source: &Source) -> Option<Route> {
@@ -492,6 +513,7 @@ impl<'a> Search<'a> {
         let identity_refusal = lending::refusal(self.clusters, executor, &source.endpoints, Access::Read)
             .or_else(|| self.write_refusal(executor));
         let is_cut_off = self.private.source && source.cluster.as_deref().is_some_and(|owner| owner != executor);
+        // The arms check in turn: reaching the source, reaching the target, grants, identities and the cluster's state.
         let why = match self.clusters.get(executor) {
             _ if is_cut_off || !source.reached_by(executor) => format!("it does not reach {}", place(source)),
             _ if (self.is_local || self.private.target) && executor != self.cluster => {
@@ -517,6 +539,7 @@ impl<'a> Search<'a> {
     /// Lets the target's agent read through a relay, or else try the source's folder on its own machine, in case the
     /// folder is shared.
     fn indirectly(&mut self, sources: &[Source]) -> Option<Route> {
+        // A relay is not tried if the source's folder is known to be on the target's machine.
         let machine = |cluster: &str| Some(self.clusters.get(cluster)?.status.as_ref()?.machine.as_str());
         let is_on_same_machine = |source: &Source| {
             let theirs = source.cluster.as_deref().and_then(machine).filter(|text| !text.is_empty());
@@ -536,11 +559,18 @@ impl<'a> Search<'a> {
     /// connected and that cluster is granted.
     fn relayed(&mut self, source: &Source) -> Option<Route> {
         let owner = source.cluster.as_deref().filter(|owner| *owner != self.cluster)?;
-        self.clusters
-            .get(owner)
-            .filter(|cluster| is_available(cluster) && source.identity_refusal(cluster).is_none())?;
+        let cluster = self.clusters.get(owner)?;
+        if !is_available(cluster) || source.identity_refusal(cluster).is_some() {
+            return None;
+        }
         let plan = format!("relay from {} by {} through {owner}", source.what, self.cluster);
-        let path = self.path(owner).map_err(|why| self.refuse(format!("{plan}: {why}"))).ok()?;
+        let path = match self.path(owner) {
+            Ok(path) => path,
+            Err(why) => {
+                self.refuse(format!("{plan}: {why}"));
+                return None;
+            }
+        };
         if !self.scope.may_use(owner, source.is_only_in(owner)) {
             self.refuse_without_grant(&plan, owner);
             return None;
@@ -562,7 +592,8 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// Adds a reason at the front for each relay that would work if both of its clusters were connected.
+    /// Records that waiting may help for each relay that fails only because one of its clusters is unreachable. These
+    /// reasons are put before all others.
     fn note_offline_relays(&mut self, sources: &[Source]) {
         let target = self.cluster;
         let clusters = self.clusters;
@@ -580,7 +611,8 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// Why a cluster may not write to the target, if that needs a cloud identity that the cluster does not lend.
+    /// Why the agent of `cluster` may not write to the target with its cloud identity. `None` if it may, or if the
+    /// target needs no identity.
     fn write_refusal(&self, cluster: &str) -> Option<String> {
         let written = Uri::parse(&self.target.spec.uri).ok().map(|uri| storage_endpoint(self.target, uri));
         lending::refusal(self.clusters, cluster, written.as_slice(), Access::Write)
@@ -593,6 +625,7 @@ impl<'a> Search<'a> {
         Route { name, executor: executor.to_owned(), source: source.clone(), relay: None, reasons }
     }
 
+    /// Records the reason why a candidate route is refused.
     fn refuse(&mut self, why: String) {
         self.refused.reasons.push(why);
     }
@@ -605,7 +638,8 @@ impl<'a> Search<'a> {
     }
 }
 
-/// Routes to a target that belongs to no cluster, through the agent nearest to the data that reaches both ends.
+/// Chooses a route to a target that belongs to no cluster, by the agent nearest to the data that reaches both ends.
+///
 /// `target` builds the target as a Storage of a given cluster.
 ///
 /// # Errors
@@ -629,6 +663,7 @@ pub fn via_nearest_agent(
     if !clusters.is_empty() && !clusters.keys().any(is_granted) {
         return Err(NoRoute::not_granted(scope.refusal(None)));
     }
+    // Try the sources' own clusters first, and then all others. The last refusal is the one that is reported.
     for cluster in owners.chain(clusters.keys().cloned()).filter(is_granted) {
         match direct(sources, &target(&cluster), clusters, scope) {
             Ok(route) => return Ok(route),

@@ -13,6 +13,7 @@ fn of_address(endpoint: &Endpoint) -> Site {
     Site::of_address(&endpoint.uri, &endpoint.options, endpoint.secrets.contains_key("endpoint"))
 }
 
+/// The endpoint of a Storage's top directory. `None` if its URI is invalid.
 pub(crate) fn endpoint_of(storage: &Storage) -> Option<Endpoint> {
     Some(route::storage_endpoint(storage, Uri::parse(&storage.spec.uri).ok()?))
 }
@@ -23,8 +24,8 @@ pub fn of_storage(storage: &Storage) -> Option<Site> {
     (site != Site::default()).then_some(site)
 }
 
-/// The site of each of a dataset's remote sources whose site is known, by its path in the dataset. This is
-/// `status.sourceSites`.
+/// Computes `status.sourceSites`, which maps the path of each remote source in the dataset to its site. Sources with an
+/// unknown site are left out.
 pub(crate) fn of_sources(
     dataset: &Dataset,
     storages: &BTreeMap<String, Storage>,
@@ -47,6 +48,7 @@ pub(crate) fn is_same_server(one: &Endpoint, other: &Endpoint) -> bool {
         && ["endpoint", "connection_string"].iter().all(|key| one.secrets.get(*key) == other.secrets.get(*key))
 }
 
+/// Whether `inner` lies within `outer` on the same server.
 fn contains(outer: &Endpoint, inner: &Endpoint) -> bool {
     outer.uri.contains(&inner.uri) && is_same_server(outer, inner)
 }
@@ -60,7 +62,7 @@ pub(crate) struct Sites<'a> {
 }
 
 impl<'a> Sites<'a> {
-    /// Prepares to locate places, with the cloud and region that each of the dataset's sources declares.
+    /// Prepares to look up sites, by collecting the cloud and region that each of the dataset's sources declares.
     pub(crate) fn new(
         dataset: &Dataset,
         storages: &'a BTreeMap<String, Storage>,
@@ -99,6 +101,7 @@ impl<'a> Sites<'a> {
             Some(of_address(endpoint)),
             storage.map(|storage| self.of_agent(&storage.spec.cluster)),
         ];
+        // Each field comes from the first statement that has it. An unknown site is assumed to be that of `cluster`.
         let site = statements.iter().flatten().fold(Site::default(), Site::or);
         if site.is_known() { site } else { Site { assumed: true, ..self.of_agent(cluster) } }
     }

@@ -50,7 +50,7 @@ pub fn charge(quota: &Quota, cost: &Cost, now: Timestamp) -> Result<Option<Quota
     let name = &quota.metadata.name;
     let cost =
         cost.clone().map_err(|why| format!("the cost is unknown, and quota \"{name}\" has a monthlyCost: {why}"))?;
-    // For example, `2026-12` from `2026-12-31T…Z`.
+    // Take the month from the timestamp, such as `2026-12` from `2026-12-31T…Z`.
     let month: String = now.to_string().chars().take(7).collect();
     let previous = quota.status.clone().unwrap_or_default();
     let spent = if previous.month == month { previous.cost } else { 0.0 };

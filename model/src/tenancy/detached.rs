@@ -1,7 +1,7 @@
 //! ③ Keeps the sources of a dataset from being opened once its cluster no longer registers it.
 //!
-//! The name of a claim, of a cluster's Secret or of a Service means something else in every cluster, also in a new
-//! cluster that has the old one's name. A sync from there would replace the dataset's copies with unrelated files.
+//! The name of a PersistentVolumeClaim, a cluster's Secret or a Service means something else in every cluster, even in
+//! a new cluster with the old one's name. A sync from there would replace the copies with unrelated files.
 
 use crate::endpoint::{Endpoint, is_service_name, mount_endpoints};
 use crate::kinds::Dataset;
@@ -9,10 +9,12 @@ use crate::registration::{self, ORIGIN};
 
 /// Why no cluster may open the dataset's sources. `None` if they can be opened.
 pub fn refusal(dataset: &Dataset) -> Option<String> {
+    // A dataset that a cluster still registers, or that was cut over to a copy, is not affected.
     if registration::cluster_of(dataset).is_some() || dataset.cutover().is_some() {
         return None;
     }
     let Some(cluster) = registration::former_cluster_of(dataset) else {
+        // No cluster has ever registered the dataset, so no agent can open a `pvc://` source.
         let claim = dataset.spec.mounts.iter().find(|mount| mount.mount_point.starts_with("pvc://"))?;
         return Some(format!(
             "{} can be read only for a Dataset in the claim's own cluster: give this dataset the annotation \
@@ -28,7 +30,8 @@ pub fn refusal(dataset: &Dataset) -> Option<String> {
     ))
 }
 
-/// Whether a source has a meaning only in one cluster, because it names a claim, a Secret or a Service there.
+/// Whether a source has a meaning only in one cluster, because it names a PersistentVolumeClaim, a Secret or a Service
+/// there.
 fn depends_on_cluster(source: &Endpoint) -> bool {
     source.uri.is_claim()
         || source.secrets.values().any(|secret| !secret.cluster.is_empty())

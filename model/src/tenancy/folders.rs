@@ -21,12 +21,13 @@ fn in_spec(dataset: &Dataset) -> Vec<String> {
 pub(crate) fn reconcile(dataset: &Dataset, status: &mut DatasetStatus) {
     let uris = in_spec(dataset);
     status.source_folders.retain(|folder| uris.contains(&folder.uri));
-    let reader = match &status.cutover {
+    let scanning_cluster = match &status.cutover {
         Some(cutover) => cutover.previous_cluster.clone(),
         None => status.source_cluster.clone(),
     };
-    let is_listed = status.observed_generation == dataset.metadata.generation && status.source_folders.is_empty();
-    if is_listed && let Some(cluster) = reader {
+    let was_scanned_without_record =
+        status.observed_generation == dataset.metadata.generation && status.source_folders.is_empty();
+    if was_scanned_without_record && let Some(cluster) = scanning_cluster {
         let pinned =
             uris.into_iter().map(|uri| SourceFolder { uri, cluster: cluster.clone(), ..SourceFolder::default() });
         status.source_folders.extend(pinned);
@@ -43,14 +44,17 @@ pub(crate) fn record(dataset: &Dataset, status: &mut DatasetStatus, cluster: &st
         let found = found.iter().find(|folder| folder.uri == uri).cloned().unwrap_or_default();
         // Only a scan checks whether the folder lies inside a copy. So keep the earlier answer until the folder moves.
         let before = status.source_folders.iter().find(|folder| folder.uri == uri && folder.place == found.place);
-        let in_copy =
-            before.map(|folder| &folder.in_copy).filter(|_| found.in_copy.is_empty()).unwrap_or(&found.in_copy);
+        let in_copy = match before {
+            Some(before) if found.in_copy.is_empty() => &before.in_copy,
+            _ => &found.in_copy,
+        };
         SourceFolder { uri, cluster: cluster.to_owned(), in_copy: in_copy.clone(), ..found }
     };
     status.source_folders = in_spec(dataset).into_iter().map(folder).collect();
 }
 
-/// The copies into which a link at one of the dataset's folders could lead, on the machine of `cluster`.
+/// The URIs of the dataset's copies in folders on the machine of `cluster`. A symbolic link in one of the dataset's
+/// source folders could lead into them.
 pub(crate) fn copies_nearby(dataset: &Dataset, cluster: &str, clusters: &BTreeMap<String, Cluster>) -> Vec<String> {
     if known(dataset).is_empty() {
         return Vec::new();
@@ -61,7 +65,8 @@ pub(crate) fn copies_nearby(dataset: &Dataset, cluster: &str, clusters: &BTreeMa
     nearby.map(|copy| copy.uri.clone()).collect()
 }
 
-/// The recorded folders among the sources that are read.
+/// The records of where the dataset's source folders were last found, limited to the folders that the spec still has.
+/// Empty after a cutover, when those folders are no longer read.
 fn known(dataset: &Dataset) -> Vec<&SourceFolder> {
     if dataset.cutover().is_some() {
         return Vec::new();
@@ -94,9 +99,11 @@ pub(crate) fn clusters(
     let known = known(dataset);
     let named = Vec::from_iter(annotations::source_clusters(&dataset.metadata));
     let owner = known.first().map(|folder| folder.cluster.as_str());
+    // If the user has named clusters, only those may scan. The one that has scanned before comes first.
     if !named.is_empty() && dataset.cutover().is_none() && !in_spec(dataset).is_empty() {
         return Some(owner.filter(|owner| named.contains(owner)).into_iter().chain(named).map(str::to_owned).collect());
     }
+    // Otherwise the cluster that has scanned before is followed by those that can see the same folders.
     let owner = owner?;
     let is_network = known.iter().all(|folder| folder.is_network);
     let others = clusters.keys().filter(|name| is_network || share_machine(owner, name, clusters));

@@ -1,7 +1,8 @@
 //! ③ Finds the objects that would stop working if an AccessGrant were deleted, and the commands that would grant them
 //! what they need.
 //!
-//! An object depends on the places that it names, and on the places that the planner has chosen for it.
+//! An object depends on the clusters, folders and Storages that it names, and on those that the planner has chosen for
+//! it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,7 +22,7 @@ const MAX_OBJECTS: usize = 100;
 #[derive(Debug, PartialEq, Eq, Serialize)]
 pub struct Impact {
     pub namespace: String,
-    /// For each object, as `KIND/NAME`, the places that it would lose.
+    /// For each object, as `KIND/NAME`, the clusters, folders and Storages that it could no longer use.
     pub objects: BTreeMap<String, String>,
     /// Whether more objects are affected than `objects` names.
     pub more: bool,
@@ -43,19 +44,20 @@ pub struct ImpactAnalysis {
     storages: Vec<Storage>,
     repositories: Vec<BackupRepository>,
     losses: BTreeMap<String, Losses>,
-    /// The namespaces that need grants, because they have an object that no administrator wrote or that lets the hub
-    /// choose its places.
+    /// The namespaces that cannot do without grants. Each has an object that an ordinary user wrote, or an object for
+    /// which the hub chooses clusters or Storages.
     bound: BTreeSet<String>,
 }
 
 impl ImpactAnalysis {
+    /// Starts to analyse the effect of deleting the AccessGrant named `deleted` from the grants `before`.
     pub fn new(before: Grants, deleted: &str, storages: Vec<Storage>, repositories: Vec<BackupRepository>) -> Self {
         let after = before.without(deleted);
         Self { before, after, storages, repositories, losses: BTreeMap::new(), bound: BTreeSet::new() }
     }
 
-    /// Records the places that an object would lose: those that it names, those of its copies, and the clusters that
-    /// work for it. Operations that have ended are skipped.
+    /// Records the clusters, folders and Storages that an object could no longer use. These may be named in its spec,
+    /// hold its copies, or work for it. Operations that have ended are skipped.
     pub fn add_object(&mut self, kind: &str, object: &Value) {
         let metadata = &object["metadata"];
         let status = &object["status"];
@@ -72,6 +74,8 @@ impl ImpactAnalysis {
         if has_ended {
             return;
         }
+
+        // Collect what the spec names.
         let is_by_user = !grants::is_exempt_value(object);
         // Placements and rules obey the grants even if an administrator made them. If the namespace has no grant at
         // all, they use only the places that they name.
@@ -85,6 +89,8 @@ impl ImpactAnalysis {
         if is_by_user || choice.is_some_and(|choice| choice["names"][0].is_null()) {
             self.bound.insert(namespace.to_owned());
         }
+
+        // Add the Storages that hold the object's copies.
         for dataset_copy in status["homes"].as_array().into_iter().flatten() {
             let Some(storage) = self.storage(text(&dataset_copy["storage"])) else { continue };
             let base = Uri::parse(&storage.spec.uri).map(|uri| uri.to_string()).unwrap_or_default();
@@ -93,6 +99,8 @@ impl ImpactAnalysis {
                 _ => Need::Storage(storage.metadata.name.clone()),
             });
         }
+
+        // Add the clusters of those Storages, and the clusters that the planner has chosen for the object.
         let chosen = [&status["sourceCluster"], &status["executor"], &status["plan"]["through"]].map(text);
         let clusters = needs.iter().filter_map(|need| self.cluster_of(need)).chain(chosen);
         let clusters = clusters.filter(|name| self.before.clusters.contains_key(*name));
@@ -112,7 +120,7 @@ impl ImpactAnalysis {
         }
     }
 
-    /// Records that an object needs a place, if deleting the grant would take that place away.
+    /// Records that an object needs a cluster, folder, Storage or repository, if deleting the grant would take it away.
     pub fn add(&mut self, namespace: &str, kind: &str, name: &str, need: Need) {
         if !self.before.allows(namespace, &need) || self.after.allows(namespace, &need) {
             return;
@@ -159,6 +167,7 @@ impl ImpactAnalysis {
     }
 }
 
+/// The string in a JSON value; empty if the value is not a string.
 fn text(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
 }

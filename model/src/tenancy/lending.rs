@@ -1,4 +1,4 @@
-//! ③④ Lends agents' cloud identities to the endpoints that ask for them.
+//! ③④ Lends agents' cloud identities to endpoints: decides where an agent may use its own credentials for a user.
 //!
 //! [`lend`] is the only function that marks an endpoint as lent, and an agent uses its identity only for marked
 //! endpoints ([`Endpoint::identity_refusal`]). The mark is part of the assignment, so withdrawing it creates a new
@@ -18,7 +18,8 @@ use crate::protocol::desired::{Endpoint, RestoreWork, Work};
 use crate::protocol::preconditions::Preconditions;
 use crate::uri::Uri;
 
-/// Collects the loans of cloud identities that these objects define.
+/// Collects the rules that say where agents may use their own cloud identities. They come from the grants, from
+/// Storages and repositories that ask for an identity, and from clusters with a local one.
 pub fn loans<'a>(
     grants: impl Iterator<Item = &'a IdentityGrant>,
     storages: impl Iterator<Item = &'a Storage>,
@@ -47,7 +48,8 @@ pub fn loans<'a>(
     }
 }
 
-/// Records in an endpoint what the agent of `cluster` may do there with its identity.
+/// Records in an endpoint whether the agent of `cluster` may write there, only read, or do neither with its cloud
+/// identity. An endpoint that asks for no identity is unchanged.
 pub fn lend(loans: &Loans, cluster: &str, endpoint: &mut Endpoint) {
     let is_allowed = |access: &Access| endpoint.request(*access).is_some_and(|request| loans.allow(cluster, request));
     let lent = [Access::Write, Access::Read].into_iter().find(is_allowed);
@@ -57,7 +59,8 @@ pub fn lend(loans: &Loans, cluster: &str, endpoint: &mut Endpoint) {
     }
 }
 
-/// The work with each endpoint marked with what `cluster` lends to it.
+/// Returns the work with each endpoint marked with what the agent of `cluster` may do there with its cloud identity.
+/// The work is cloned only if an endpoint asks for an identity.
 pub fn for_cluster<'a>(loans: &Loans, cluster: &str, work: &'a Work) -> Cow<'a, Work> {
     let mut work = Cow::Borrowed(work);
     if work.endpoints().chain(work.fallback_endpoints()).any(|endpoint| endpoint.identity.is_some()) {
@@ -71,6 +74,7 @@ pub fn for_cluster<'a>(loans: &Loans, cluster: &str, work: &'a Work) -> Cow<'a, 
     work
 }
 
+/// The preconditions of the work, if it has any.
 pub(crate) fn preconditions_mut(work: &mut Work) -> Option<&mut Preconditions> {
     match work {
         Work::Migrate(w) | Work::Restore(RestoreWork { copy: w, .. }) => w.preconditions.as_deref_mut(),
@@ -115,14 +119,15 @@ pub(crate) fn endpoints_mut(work: &mut Work) -> Vec<&mut Endpoint> {
     }
 }
 
-/// Attaches the loans to a cluster's status, so that routing decisions can take them into account.
+/// Attaches the rules for using cloud identities to a cluster's status, so that routing can take them into account.
 pub fn attach(loans: &Arc<Loans>, cluster: &mut Cluster) {
     if let Some(status) = &mut cluster.status {
         status.loans = Some(loans.clone());
     }
 }
 
-/// Why the agent of a cluster would not be allowed to open these endpoints. `None` also if no loans were [`attach`]ed.
+/// Why the cluster's agent may not open these endpoints with its cloud identity. `None` if it may, or if no loans were
+/// [`attach`]ed.
 pub fn refusal_in(cluster: &Cluster, endpoints: &[Endpoint], access: Access) -> Option<String> {
     let name = &cluster.metadata.name;
     let loans = cluster.status.as_ref()?.loans.as_ref()?;
@@ -132,12 +137,14 @@ pub fn refusal_in(cluster: &Cluster, endpoints: &[Endpoint], access: Access) -> 
     })
 }
 
-/// Why a cluster may not run a user's job or engine for this namespace. `None` also if no loans were [`attach`]ed.
+/// Why a cluster may not run a user's job or engine for this namespace, since the program could use the agent's cloud
+/// identity. `None` if it may, or if no loans were [`attach`]ed.
 pub fn program_refusal(cluster: &Cluster, namespace: &str) -> Option<String> {
     cluster.status.as_ref()?.loans.as_ref()?.program_refusal(&cluster.metadata.name, namespace)
 }
 
-/// Like [`refusal_in`], for the cluster with this name.
+/// Why the agent of the named cluster may not open these endpoints with its cloud identity; see [`refusal_in`]. `None`
+/// also for an unknown cluster.
 pub fn refusal(
     clusters: &BTreeMap<String, Cluster>,
     cluster: &str,

@@ -1,4 +1,5 @@
-//! ③④ Keeps a namespace's data and credentials within the places that its AccessGrants allow.
+//! ③④ Keeps a namespace's data and credentials within the places (clusters, folders and Storages) that its AccessGrants
+//! allow.
 //!
 //! A [`Scope`] guides each choice of a place. Afterwards the [`Boundary`] fills in the folders that the work may use,
 //! and holds back any work that lacks a grant.

@@ -7,13 +7,14 @@ pub enum Acceptance {
     Accept,
     /// The agent already has this generation, with the same content.
     Duplicate,
-    /// Older than the known generation: a late message.
+    /// The assignment is older than the known generation, so its message arrived late.
     Stale,
-    /// The known generation with other content: the sender is broken, nothing is changed.
+    /// The assignment has the known generation but other content. The sender is broken, so nothing is changed.
     Contradiction,
 }
 
-/// Compares a received `(generation, content)` with the persisted one.
+/// Decides what to do with an `offered` assignment by comparing it with the persisted (`known`) one. Each is a pair of
+/// generation and content.
 pub fn accept<T: PartialEq>(known: Option<(u64, &T)>, offered: (u64, &T)) -> Acceptance {
     let (offered_generation, offered_content) = offered;
     match known {

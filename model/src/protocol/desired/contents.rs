@@ -15,8 +15,8 @@ pub struct ContentsWork {
     pub sources: Vec<Endpoint>,
     /// The request ID. With a new value, the files that could not be read are tried again.
     pub request: String,
-    /// A hash of the sources' places and the version's count of rewrites. The agent reuses its cached result for a file
-    /// with the same size and time only while this hash stays the same.
+    /// A hash of the sources' locations and of the version's `rewrites` counter. The agent reuses its cached result for
+    /// a file with the same size and time only while this hash stays the same.
     pub basis: String,
 }
 
@@ -28,6 +28,7 @@ pub enum ContentsTask {
 }
 
 impl ContentsWork {
+    /// The id of the assignment for this work: `contents` or `digests`, followed by `/NAMESPACE/NAME/UID`.
     pub(super) fn id(&self) -> String {
         let kind = if self.task == ContentsTask::Describe { "contents" } else { "digests" };
         format!("{kind}/{}/{}/{}", self.dataset.namespace, self.dataset.name, self.dataset.uid)

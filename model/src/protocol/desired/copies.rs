@@ -30,7 +30,7 @@ pub struct MigrateWork {
     /// Whether others may write into the target: it is in an object store, and not in a Storage.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub shares_target: bool,
-    /// The sources are read through another agent.
+    /// The agent through which the sources are read, if this agent cannot open them itself.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub relay: Option<Relay>,
     /// The number of parallel streams. 0 lets the agent choose, except in a restore.
@@ -57,7 +57,7 @@ pub struct MigrateWork {
 pub struct Allowance {
     /// The largest allowed size of the copy. Nothing is written if the sources are larger.
     pub bytes: u64,
-    /// The part of `bytes` that the copy does not have yet.
+    /// The bytes that the Quota reserves for the copy's growth: the part of `bytes` that the copy does not have yet.
     pub reserved: u64,
     /// The message with which a larger copy fails. Without a message, the agent waits for a new allowance.
     pub refusal: Option<String>,
@@ -69,6 +69,7 @@ impl MigrateWork {
         self.pass.as_ref().map_or(0, |pass| pass.number)
     }
 
+    /// What the work does to its target. Work without a pass creates a new copy.
     pub fn task(&self) -> &Task {
         self.pass.as_ref().map_or(&Task::Create, |pass| &pass.task)
     }
@@ -77,23 +78,27 @@ impl MigrateWork {
         self.pass.as_ref().is_some_and(|pass| pass.dry_run)
     }
 
+    /// Whether the work really changes a mirror, which a dry run does not.
     pub fn updates_mirror(&self) -> bool {
         matches!(self.task(), Task::Mirror { .. }) && !self.is_dry_run()
     }
 
+    /// Whether the pass imports the files of an earlier version instead of checking the copy.
     pub fn imports_kept(&self) -> bool {
         self.pass.as_ref().is_some_and(|pass| pass.imports_kept)
     }
 
-    /// The root of the report that lists the lost files which this pass leaves out, if there is one.
+    /// If the pass leaves out lost files, returns the root hash of the file report that lists them.
     pub fn without_lost(&self) -> Option<&str> {
         self.pass.as_ref()?.without_lost.as_deref()
     }
 
+    /// Whether the option `keepOwners` is set, by which copied files keep their owners.
     pub fn keeps_owners(&self) -> bool {
         self.pass.as_ref().is_some_and(|pass| pass.options.keep_owners)
     }
 
+    /// The pass's extra settings if this is a sync between locations (folders or URIs named in a command).
     pub fn location(&self) -> Option<&LocationPass> {
         self.pass.as_ref()?.location.as_ref()
     }
@@ -104,26 +109,32 @@ impl MigrateWork {
         !self.cancel && self.location().is_some_and(|location| location.gives_up)
     }
 
+    /// The operation's own limit on the rate of reading the sources, if it has one.
     pub fn bytes_per_second(&self) -> Option<u64> {
         self.pass.as_ref()?.bytes_per_second
     }
 
+    /// Whether the pass must read every file at both ends, even those that the journal records as unchanged.
     pub fn reads_source(&self) -> bool {
         self.pass.as_ref().is_some_and(|pass| pass.reads_source)
     }
 
+    /// Set if the pass only compares the sources with a version, and copies nothing.
     pub fn comparison(&self) -> Option<&Comparison> {
         self.pass.as_ref()?.comparison.as_ref()
     }
 
+    /// What the pass does about tables whose metadata has absolute paths, if anything.
     pub fn relocation(&self) -> Option<&Relocation> {
         self.pass.as_ref()?.relocation.as_ref()
     }
 
+    /// Whether the pass only warns of tables that refer to the old location, and does not relocate them.
     pub fn only_warns_of_tables(&self) -> bool {
         self.relocation() == Some(&Relocation::Warn)
     }
 
+    /// Whether the pass relocates tables, by writing new metadata that refers to their new location.
     pub fn writes_tables(&self) -> bool {
         matches!(self.relocation(), Some(Relocation::Write { .. }))
     }
@@ -153,8 +164,8 @@ pub struct Pass {
     /// Read every file at both ends, whatever the journal has recorded.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub reads_source: bool,
-    /// The version is read from the dataset's own sources, so the pass also copies the keys that no version can hold,
-    /// such as `a//b`. Older agents leave them out.
+    /// The version is read from the dataset's own sources, so the pass also copies objects whose keys are not valid
+    /// paths in a manifest, such as `a//b`. Older agents leave them out.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub takes_all_keys: bool,
     /// The options of the spec that apply to `task`.
@@ -166,26 +177,28 @@ pub struct Pass {
     /// The version can be read elsewhere too, so the pass ends if its sources do not answer.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_fallback: bool,
-    /// The ends that this agent may not reach. It probes them first, and ends the pass if it cannot connect.
+    /// The ends (source, target or both) that may be unreachable for this agent. The agent tests them first, and ends
+    /// the pass if it cannot connect.
     #[serde(default, skip_serializing_if = "Ends::is_empty")]
     pub probes: Ends,
-    /// The root that the sources are known to have, and the most files of the mirror that a sync to this root may
-    /// replace or remove.
+    /// A limit on overwriting, as `(root, count)`. The sources are known to have the manifest `root`, and a sync to
+    /// that root may replace or remove at most `count` files of the mirror.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replace_limit: Option<(String, u64)>,
     /// The root against which `replace_limit` is counted, instead of the mirror's previous root.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replace_base: Option<String>,
-    /// With `replace_limit`: the bytes that the Storage has free for the files that are set aside.
+    /// The free bytes in the Storage for files that are set aside for earlier versions. Used with `replace_limit`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub spare_bytes: Option<u64>,
-    /// Instead of checking the copy, import the version in `keep`: write the files in which it differs from the work's
-    /// root to the directory for set-aside files.
+    /// Instead of checking the copy, import the version in `keep`. Those of its files that differ from the work's
+    /// version are written to the directory for set-aside files.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub imports_kept: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub comparison: Option<Comparison>,
-    /// With `comparison`: also count the changes from the first of these roots to the second. Older agents do not.
+    /// Two manifest roots. A pass with a `comparison` also counts the changes from the first to the second. Older
+    /// agents ignore this field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub compared_versions: Option<[String; 2]>,
     /// Report the settings of sources that are in buckets.
@@ -203,7 +216,7 @@ pub struct Pass {
     pub awaits_consent: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub relocation: Option<Relocation>,
-    /// The operation's own limit on reading the sources, besides those of Links.
+    /// The operation's own limit on the rate of reading the sources. The caps of Links apply in addition.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bytes_per_second: Option<u64>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -213,7 +226,8 @@ pub struct Pass {
     pub without_lost: Option<String>,
 }
 
-/// How the pass of a sync between locations differs from that of a named sync.
+/// The extra settings for a pass of a sync between locations, which names folders or URIs instead of a Dataset and a
+/// Storage.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(default)]
 pub struct LocationPass {
@@ -250,7 +264,7 @@ pub enum Relocation {
     Write { report: Option<String> },
 }
 
-/// The versions that a pass over a mirror must not lose, or that a check reads too.
+/// The earlier versions that a copy keeps. A pass over a mirror must preserve their files, and a check reads them too.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Keep {
     /// The directory in which the files of these versions are set aside. It is opened with the target's options.
@@ -296,7 +310,7 @@ pub enum Task {
     Check,
 }
 
-/// An agent that relays sources which the executor cannot reach.
+/// An agent that relays sources to the executor (the agent that runs the copy), which cannot reach them itself.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Relay {
     pub cluster: String,
@@ -341,7 +355,7 @@ pub struct ServeWork {
 /// What is served to another cluster's cache.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct ServedCache {
-    /// The name of the connections, as the peer's assignment has it.
+    /// The name of the set of connections over which the peer reads. The peer's assignment has the same name.
     pub connections: String,
     /// The version to serve from this cluster's cache. Without it, the assignment's sources are served.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -364,7 +378,7 @@ pub struct RemoveWork {
     pub preconditions: Option<Box<Preconditions>>,
 }
 
-/// Check or write a copy's claim, without running a pass.
+/// Check or write a copy's claim (the record in its Storage that names its owner), without running a pass.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct ClaimWork {
     pub dataset: DatasetKey,
@@ -376,18 +390,19 @@ pub struct ClaimWork {
     /// `preconditions`, and replaced if that one is newer.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub checks_removal: bool,
-    /// Write the copy's description instead.
+    /// If set, the agent writes this entry of the copy's description instead of working on the claim.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub describe: Option<Box<DescribeWork>>,
 }
 
-/// One entry of a copy's description.
+/// One entry of the description that is stored with a copy in its Storage, so that the copy can be adopted from there.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct DescribeWork {
     /// The JSON of a [`crate::copies::description::Description`].
     pub text: String,
     pub series: u64,
-    /// The entry's position in its series. The claim is compared before entry 0 is written.
+    /// The entry's position in its series. Before it writes entry 0, the agent checks that the copy's claim is still
+    /// valid.
     pub number: u32,
     /// The roots of the manifests to store, starting with the copy's own.
     pub roots: Vec<String>,

@@ -1,4 +1,4 @@
-//! ④ What the pass of a follower knows about the changes at its source.
+//! ④ What a pass of a follower (a sync that keeps running) knows about the changes at its source.
 
 use serde::{Deserialize, Serialize};
 

@@ -6,14 +6,15 @@ use super::fallback::Fallback;
 use super::relayed::RelayedSources;
 use crate::endpoint::Endpoint;
 
-/// A pinned version in a cache assignment. If its root is the assignment's own root, it only adds references and
-/// further sources.
+/// A version that a cache keeps in addition to the current one. If it is the same as the current version, the entry
+/// only adds references and further sources.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(default)]
 pub struct PinnedVersion {
     pub number: u64,
     pub root: String,
-    /// The version's other roots. A mount keeps the root with which it started.
+    /// Other manifest roots that identify the same version. They are needed because a mount keeps the root with which
+    /// it started.
     pub aliases: Vec<String>,
     /// The numbers, tags and roots by which pods may mount the version.
     pub references: Vec<String>,
@@ -29,10 +30,10 @@ pub struct PinnedVersion {
     pub fallbacks: Vec<Fallback>,
     /// The agent reads through the cluster's nodes, and does not receive the sources.
     pub through_nodes: bool,
-    /// Paths to hold; all if empty.
+    /// The paths to cache. If the list is empty, the whole version is cached.
     pub paths: Vec<String>,
     pub on_demand: bool,
-    /// Nothing asks for the version any more, so it gets no new claims.
+    /// Nothing asks for the version any more, so no new PersistentVolumeClaims are created for it.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub released: bool,
 }

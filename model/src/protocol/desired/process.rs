@@ -22,12 +22,12 @@ pub struct ProcessWork {
     /// Additional datasets mounted on that machine.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub others: Vec<ProcessMount>,
-    /// For pods: the number of the version that each pinned claim, `NAME` or `NAME@REF`, shows. The job's own
-    /// dataset has the empty key.
+    /// For pods: maps the name of each pinned PersistentVolumeClaim (`NAME` or `NAME@REF`) to the number of the version
+    /// that it shows. The key of the job's own dataset is empty.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub versions: BTreeMap<String, u64>,
-    /// For pods: the uid of each dataset that the job mounts, by its name on the hub. The cluster may call the
-    /// dataset's claim differently, and use this name for other data.
+    /// For pods: maps the hub's name of each mounted dataset to its uid. The name alone is not enough, because in the
+    /// cluster it may belong to a PersistentVolumeClaim with other data.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub datasets: BTreeMap<String, String>,
     /// The path at which the process sees the dataset, or its `sub_path`.

@@ -6,7 +6,7 @@ use super::copies::Relay;
 use crate::endpoint::Endpoint;
 use crate::manifest::short_hash;
 
-/// The start of every [`RelayedSources::connections`].
+/// The prefix of every name in [`RelayedSources::connections`].
 pub const SHARED_CONNECTIONS: &str = "caches-";
 
 /// The reading end of a cache's relay. It has no options and no Secrets, since only the other agent opens the sources.
@@ -32,14 +32,17 @@ pub struct RelayedSource {
     pub name: String,
 }
 
-/// Identifies a place in [`fluvial_base::cache::CacheReport::reach`].
+/// A short hash of the servers and URIs of `sources`. It is their key in a cache's report on what it can reach
+/// ([`fluvial_base::cache::CacheReport::reach`]).
 pub fn place_id(sources: &[Endpoint]) -> String {
     let places: Vec<String> = sources.iter().map(|source| format!("{} {}", source.server(), source.uri)).collect();
     short_hash(&places.join("\0"), 16)
 }
 
-/// The id of the probe that checks whether a cluster reaches the buckets that its pods write to. It is separate from
-/// the probes for reading, because a reader can use a copy instead, but a writer needs these very buckets.
+/// The id of the connectivity check for the buckets to which a cluster's pods write.
+///
+/// It differs from the ids of the checks for reading, because a reader can use a copy instead, but a writer needs
+/// exactly these buckets.
 pub fn write_probe_id(targets: &[Endpoint]) -> String {
     format!("writes-{}", place_id(targets))
 }

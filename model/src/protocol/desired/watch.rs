@@ -22,10 +22,10 @@ pub struct WatchWork {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(tag = "task", rename_all = "lowercase")]
 pub enum WatchTask {
-    /// From the kernel's notifications about folders.
+    /// The agent receives the kernel's notifications about folders.
     Folders,
-    /// From the SQS queues that the sources name.
+    /// The agent reads events from the SQS queues that the sources name.
     Queues,
-    /// From periodic listings of the sources and mirrors. `quiet_seconds` is how long these have been unchanged.
+    /// The agent lists the sources and mirrors periodically. `quiet_seconds` is how long they have been unchanged.
     Poll { pace: Pace, quiet_seconds: u64 },
 }

@@ -29,11 +29,12 @@ pub struct ProcessReport {
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub result: String,
     pub problem: Option<Problem>,
-    /// For a process on a host that has ended: why its mounts could not read a file, by their directories. The mounts
-    /// report that too, but the hub may learn it only after this report.
+    /// Maps the directory of each mount to the reason why it could not read a file. Set when a process on a host ends.
+    ///
+    /// The mounts report this too, but their reports may reach the hub later than this one.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub unreadable: BTreeMap<String, String>,
 }
 
-/// The limit of a container's termination message in Kubernetes.
+/// The largest size of a job's result. It equals the limit of a container's termination message in Kubernetes.
 pub const MAX_RESULT_BYTES: u64 = 4096;

@@ -26,7 +26,7 @@ const MANY_REMOVALS: u64 = 100;
 /// The size of a token bucket: after this many batches in a burst, there is one batch per [`SUSTAINED_INTERVAL`].
 const BURST: u32 = 60;
 const SUSTAINED_INTERVAL: Duration = Duration::from_secs(5);
-/// The most paths that are held in full. More are replaced by common prefixes.
+/// The most changed paths that are stored individually. Beyond that, they are replaced by their common prefixes.
 const MAX_PATHS: usize = 2000;
 
 /// The times of the first and the last event of a series.
@@ -74,7 +74,8 @@ impl Batches {
         }
     }
 
-    /// Counts a file that was removed or, if `is_removed` is false, created.
+    /// Updates the net number of removed files, by which a mass removal is detected. A removal adds one, and a creation
+    /// (`is_removed` is false) subtracts one.
     pub fn count(&mut self, is_removed: bool, now: Duration) {
         self.removals = match (self.removals, is_removed) {
             (None, true) => Some((1, Span::at(now))),
@@ -84,19 +85,22 @@ impl Batches {
         };
     }
 
-    /// When the next batch is complete, unless more paths come.
+    /// The time at which the next batch is complete, unless more paths come. `None` if no change is pending.
     pub fn due(&self) -> Option<Duration> {
         let written = self.being_written.values().map(|span| end(*span, WRITE_WAIT));
         let earliest = written.chain(self.span.map(|span| end(span, BATCH_WAIT))).min()?;
+        // After many removals, the batch waits for the removals to end.
         let removals = self.removals.filter(|(files, _)| *files >= MANY_REMOVALS);
         let earliest = removals.map_or(earliest, |(_, span)| earliest.max(end(span, REMOVAL_WAIT)));
         // The batch also waits until the token bucket has a token.
         Some(earliest.max(self.refilled.saturating_sub(SUSTAINED_INTERVAL * BURST)))
     }
 
-    /// The prefixes of the batch that is due, if one is.
+    /// Removes the batch that is due at `now` and returns its prefixes. Returns `None` if no batch is due yet.
     pub fn take(&mut self, now: Duration) -> Option<Vec<String>> {
-        self.due().filter(|due| *due <= now)?;
+        if self.due()? > now {
+            return None;
+        }
         let mut paths = std::mem::take(&mut self.paths);
         // A file that is still being written joins the batch only if its own wait is almost over.
         self.being_written.retain(|path, span| {
@@ -108,6 +112,7 @@ impl Batches {
         });
         self.span = None;
         self.removals = None;
+        // Take a token from the bucket that limits the rate of batches.
         self.refilled = self.refilled.max(now) + SUSTAINED_INTERVAL;
         Some(prefixes::bounded(paths.iter().map(String::as_str)))
     }

@@ -3,7 +3,7 @@
 /// The prefix of all paths.
 pub const ANYWHERE: &str = "";
 pub(crate) const MAX_PREFIX_BYTES: usize = 256;
-/// The most bytes for the prefixes of one change, which is enough for about two hundred keys.
+/// The most bytes that the prefixes of one batch of changes may take. That is enough for about two hundred keys.
 pub(crate) const MAX_BYTES: usize = 8 << 10;
 
 /// The size of these prefixes as a JSON array, roughly.
@@ -20,16 +20,18 @@ pub(crate) fn bounded<'a>(paths: impl Iterator<Item = &'a str>) -> Vec<String> {
         return whole;
     }
     // Adjacent paths with the longest common prefix are merged first, so a path that resembles no other stays complete.
-    let shared =
+    let shared_length =
         |one: &str, other: &str| one.bytes().zip(other.bytes()).take_while(|(one, other)| one == other).count();
-    let mut lengths: Vec<_> = whole.windows(2).map(|pair| shared(&pair[0], &pair[1])).collect();
+    let mut lengths: Vec<_> = whole.windows(2).map(|pair| shared_length(&pair[0], &pair[1])).collect();
     lengths.sort_unstable();
     lengths.dedup();
+    // Replaces each run of paths that share at least `length` bytes by the run's common prefix.
     let merged = |length: usize| {
-        let groups = whole.chunk_by(|one, other| shared(one, other) >= length);
-        let common = groups.map(|group| cut(&group[0], shared(&group[0], &group[group.len() - 1])));
+        let groups = whole.chunk_by(|one, other| shared_length(one, other) >= length);
+        let common = groups.map(|group| cut(&group[0], shared_length(&group[0], &group[group.len() - 1])));
         disjoint(common, MAX_PREFIX_BYTES)
     };
+    // Try ever shorter lengths until the result fits.
     lengths.into_iter().rev().map(merged).find(|prefixes| bytes(prefixes) <= MAX_BYTES / 2).unwrap_or_default()
 }
 

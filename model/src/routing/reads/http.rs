@@ -10,15 +10,15 @@ use crate::manifest::File;
 /// How to answer a GET or HEAD of a file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Answer {
-    /// 200.
+    /// Send the whole file, with status 200.
     Whole,
-    /// 206.
+    /// Send this range of bytes, with status 206.
     Part(Range<u64>),
-    /// 304.
+    /// The client's copy is current: status 304.
     NotModified,
-    /// 412.
+    /// `If-Match` or `If-Unmodified-Since` does not hold: status 412.
     PreconditionFailed,
-    /// 416.
+    /// The requested range has no byte of the file: status 416.
     Unsatisfiable,
 }
 
@@ -36,27 +36,33 @@ pub fn modified(file: &File) -> Timestamp {
 }
 
 impl Answer {
-    /// Evaluates the request's headers, which `header` finds by lower-case name.
+    /// Decides the response from the request's conditional and range headers. `tag` is the file's entity tag, and
+    /// `header` looks up a request header by its lower-case name.
     pub fn decide<'a>(file: &File, tag: &str, header: impl Fn(&'static str) -> Option<&'a str>) -> Self {
         // Clients may still hold the tags that earlier releases made from digests.
         let by_digest = file.digest.map(|digest| format!("b3-{digest}"));
         let modified = modified(file);
         let is_tag = |text: &str| [Some(tag), by_digest.as_deref()].contains(&Some(text.trim_matches('"')));
-        let lists_tag = |name, weak: bool| {
+        // Whether the header `name` lists the file's tag; `None` if the request lacks that header.
+        let lists_tag = |name, accepts_weak: bool| {
             let matches = |text: &str| {
-                let listed = if weak { text.strip_prefix("W/").unwrap_or(text) } else { text };
+                let listed = if accepts_weak { text.strip_prefix("W/").unwrap_or(text) } else { text };
                 text == "*" || is_tag(listed)
             };
             Some(header(name)?.split(',').map(str::trim).any(matches))
         };
         let date = |name| DateTimeParser::new().parse_timestamp(header(name)?).ok();
         let unmodified_since = |name| Some(modified <= date(name)?);
+
+        // A condition on the tag takes precedence over one on the date. Only `If-None-Match` accepts weak tags.
         if lists_tag("if-match", false).or_else(|| unmodified_since("if-unmodified-since")) == Some(false) {
             return Self::PreconditionFailed;
         }
         if lists_tag("if-none-match", true).or_else(|| unmodified_since("if-modified-since")) == Some(true) {
             return Self::NotModified;
         }
+
+        // The range is ignored if `If-Range` names another version of the file.
         let range_applies = header("if-range").is_none_or(|text| is_tag(text) || date("if-range") == Some(modified));
         if !range_applies {
             return Self::Whole;
@@ -100,7 +106,8 @@ impl Answer {
     }
 }
 
-/// One byte range, clamped to the file. `None` for malformed and multiple ranges, which a server may ignore.
+/// Parses a `Range` header with one byte range, and clamps it to a file of `size` bytes. Returns `None` for malformed
+/// and multiple ranges, which a server may ignore.
 fn range(text: &str, size: u64) -> Option<Range<u64>> {
     match text.strip_prefix("bytes=")?.split_once('-')? {
         ("", suffix) => Some(size.saturating_sub(suffix.parse().ok()?)..size),

@@ -22,11 +22,12 @@ pub struct Boundary<'a> {
 }
 
 impl<'a> Boundary<'a> {
+    /// The boundary for the work of `object`, according to its namespace and its author.
     pub fn of(grants: &'a Grants, clusters: &'a BTreeMap<String, Cluster>, object: &'a ObjectMeta) -> Self {
         Self { scope: Scope::of(grants, object), clusters }
     }
 
-    /// This cluster, and the clusters on the same machine in which the namespace is granted folders.
+    /// The names of `cluster` and of the other clusters on its machine in which the namespace is granted folders.
     fn on_machine_of(&self, cluster: &'a str) -> impl Iterator<Item = &'a str> + use<'a> {
         let Self { scope, clusters } = *self;
         let named =
@@ -45,6 +46,7 @@ impl<'a> Boundary<'a> {
             return FolderAccess::Unrestricted;
         }
         let lists = self.on_machine_of(cluster).map(|sharing| self.scope.grants.folders(self.scope.namespace, sharing));
+        // A list is `None` if the grants do not limit the folders in that cluster.
         lists.collect::<Option<Vec<_>>>().map_or(FolderAccess::Open, |lists| {
             FolderAccess::Granted(BTreeSet::from_iter(lists.concat()).into_iter().collect())
         })
@@ -56,12 +58,12 @@ impl<'a> Boundary<'a> {
         let mut access = self.folder_access(cluster);
         if access.is_unrestricted() && !self.scope.grants.is_open() && endpoint.uri.is_folder() {
             let user_access = self.of_user().folder_access(cluster);
-            if user_access
+            let is_in_granted_folder = user_access
                 .granted()
                 .into_iter()
                 .flatten()
-                .any(|folder| crate::place::is_within(endpoint.uri.path(), folder))
-            {
+                .any(|folder| crate::place::is_within(endpoint.uri.path(), folder));
+            if is_in_granted_folder {
                 access = user_access;
             }
         }
@@ -73,7 +75,8 @@ impl<'a> Boundary<'a> {
         Self { scope: Scope { trusted: Some(false), ..self.scope }, ..*self }
     }
 
-    /// Limits the endpoints that the dataset's spec names, according to the rights of the spec's author.
+    /// Limits the folder access of those `endpoints` that the dataset's spec names, according to the rights of the
+    /// spec's author.
     pub fn confine_sources<'e>(
         &self,
         dataset: &Dataset,
@@ -89,7 +92,8 @@ impl<'a> Boundary<'a> {
         }
     }
 
-    /// Limits the sources and the target of a pass, where users have named them.
+    /// Limits the folder access of a pass's sources and target, where users have named them. An end that belongs to the
+    /// dataset gets the rights of the dataset's author.
     pub fn confine_pass(
         &self,
         operation: &DataMigrate,
@@ -123,6 +127,7 @@ impl<'a> Boundary<'a> {
         stores: impl Iterator<Item = (&'s String, &'s String)>,
         work: &mut ProcessWork,
     ) {
+        // A job without a mount point runs in a pod, not on the host.
         if work.directory.is_empty() {
             return;
         }
@@ -153,13 +158,15 @@ impl<'a> Boundary<'a> {
         BTreeSet::from_iter(missing).into_iter().map(|path| need(cluster, path)).collect()
     }
 
-    /// Why the grants do not allow the cluster to do this work. The work's endpoints must have been confined already.
+    /// Why the grants do not allow the cluster to do this work; `None` if they allow it. The folder access of the
+    /// work's endpoints must have been limited already.
     pub fn refusal(&self, cluster: &str, work: &Work) -> Option<String> {
         let work = work.underlying();
         let mut missing = Vec::new();
         if self.scope.grants.is_open() || is_maintenance(work) {
             return None;
         }
+        // Adds to `missing` the grants that are lacking for a cluster and for some paths in it.
         let mut check = |cluster: &str, paths: Vec<&str>| {
             if !self.scope.may_use(cluster, true) {
                 missing.push(Need::Cluster(cluster.to_owned()));
@@ -167,6 +174,7 @@ impl<'a> Boundary<'a> {
             missing.extend(self.missing_folders(cluster, paths.into_iter()));
         };
         let mut paths: Vec<&str> = work.endpoints().flat_map(confined_paths).collect();
+        // A mount also needs its directory, and a relayed copy also needs the relay's cluster.
         match work {
             Work::Mount(mount)
                 if !mount.folder_access.is_unrestricted() && !crate::place::is_within(&mount.directory, JOB_MOUNTS) =>
@@ -182,9 +190,10 @@ impl<'a> Boundary<'a> {
         self.scope.lacks(&missing)
     }
 
-    /// The work in the form in which the cluster may have it, or `None` if it may not. An operation's work that
-    /// `is_assigned` already and loses a grant stays assigned, but paused and without Secrets, because an agent
-    /// discards its progress when work is unassigned.
+    /// Returns the work in the form in which the cluster may receive it, or `None` if the grants forbid it.
+    ///
+    /// If an operation's work `is_assigned` already and loses a grant, it stays assigned, but paused and without
+    /// Secrets. Unassigning it would make the agent discard its progress.
     pub fn admit<'w>(&self, cluster: &str, work: &'w Work, is_assigned: bool) -> Option<Cow<'w, Work>> {
         if self.scope.grants.is_open() {
             return Some(Cow::Borrowed(work));
@@ -195,6 +204,7 @@ impl<'a> Boundary<'a> {
         match &mut work {
             _ if !is_refused => {}
             _ if !is_assigned => return None,
+            // Cancelled work may still clean up, but without the Secrets of its sources.
             Work::Migrate(copy) | Work::Restore(RestoreWork { copy, .. }) if copy.cancel => {
                 copy.sources.iter_mut().for_each(|source| source.secrets.clear());
             }
@@ -209,8 +219,8 @@ impl<'a> Boundary<'a> {
         Some(Cow::Owned(work))
     }
 
-    /// Removes the endpoint of each nearby place whose Secrets the cluster is not entitled to, so that the agent
-    /// compares that place by its address only.
+    /// Keeps Secrets that the cluster is not entitled to out of the work's checks for overlaps. A nearby location that
+    /// needs such Secrets loses its endpoint, so the agent compares it by address only.
     fn withhold_nearby_keys(&self, cluster: &str, work: &mut Work) {
         let own: Vec<_> = work.endpoints().flat_map(Endpoint::hub_secrets).cloned().collect();
         for nearby in
@@ -224,8 +234,8 @@ impl<'a> Boundary<'a> {
         }
     }
 
-    /// The confined endpoints with which an agent reads or writes a dataset for a client. This boundary must be that of
-    /// the dataset.
+    /// The endpoints with which an agent reads or writes a dataset for a client, limited to the granted folders. `self`
+    /// must be the dataset's own boundary.
     ///
     /// # Errors
     /// The missing grant, or a message that the agent is too old to enforce folder grants.
@@ -249,10 +259,14 @@ impl<'a> Boundary<'a> {
         if endpoints.iter().all(|endpoint| endpoint.folder_access.granted().is_none()) {
             return Ok(endpoints);
         }
+        // The endpoints are limited to granted folders, so their paths must be granted and the agent must enforce that.
         let too_old =
             || features::cluster_too_old(self.clusters.get(cluster)?, &[features::GRANTED_FOLDERS.to_owned()]);
         let missing = self.missing_folders(cluster, endpoints.iter().flat_map(confined_paths));
-        self.scope.lacks(&missing).or_else(too_old).map_or(Ok(endpoints), Err)
+        match self.scope.lacks(&missing).or_else(too_old) {
+            Some(why) => Err(why),
+            None => Ok(endpoints),
+        }
     }
 }
 

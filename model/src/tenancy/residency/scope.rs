@@ -19,16 +19,19 @@ pub struct Scope<'a> {
 }
 
 impl<'a> Scope<'a> {
+    /// The grants as they apply to `object`, according to its namespace and its author.
     pub fn of(grants: &'a Grants, object: &'a ObjectMeta) -> Self {
         Self { grants, namespace: &object.namespace, trusted: object.trusted() }
     }
 
-    /// Whether the object may name any place.
+    /// Whether the object may name any cluster, folder or Storage, because an administrator wrote it or grants are not
+    /// enforced.
     pub fn is_exempt(&self) -> bool {
         self.trusted == Some(true) || self.grants.is_open()
     }
 
-    /// Whether the object is exempt and its namespace has no grants, so that nothing limits the choice of places.
+    /// Whether nothing limits the choice of clusters and Storages: the object is exempt from grants, and its namespace
+    /// has none.
     fn is_unbound(&self) -> bool {
         self.is_exempt() && self.grants.of(self.namespace).next().is_none()
     }
@@ -38,8 +41,8 @@ impl<'a> Scope<'a> {
         self.grants.allows_cluster(self.namespace, cluster) || self.is_unbound()
     }
 
-    /// Like [`Self::may_choose`], but an exempt object may also use a cluster that it names, directly or through a
-    /// folder there.
+    /// Whether the object's work may run in this cluster. The cluster must be one that the hub may choose, unless the
+    /// object is exempt from grants and names the cluster or a folder there (`is_named`).
     pub fn may_use(&self, cluster: &str, is_named: bool) -> bool {
         (is_named && self.is_exempt()) || self.may_choose(cluster)
     }
@@ -55,7 +58,8 @@ impl<'a> Scope<'a> {
         self.grants.allows_cluster(self.namespace, cluster) || (is_named && self.is_unbound())
     }
 
-    /// Why a rule or a drain must not put a copy in this Storage. The rules are those of [`Self::may_place`].
+    /// Why a CopyRule or the drain of a Storage must not put a copy in `storage`; `None` if it may. `is_named` has the
+    /// same effect as in [`Self::may_place`].
     pub(crate) fn copy_refusal(&self, storage: &Storage, is_named: bool) -> Option<String> {
         if self.grants.is_open() || (is_named && self.is_unbound()) {
             return None;
@@ -65,7 +69,8 @@ impl<'a> Scope<'a> {
         self.lacks(&needs)
     }
 
-    /// Why nothing may be written to a dataset: it was cut over to a Storage that is not granted.
+    /// Returns a refusal to write to the dataset if it was cut over to a Storage that is not granted, and otherwise
+    /// `None`.
     pub fn write_refusal(&self, dataset: &Dataset) -> Option<String> {
         if self.is_unbound() {
             return None;
@@ -78,8 +83,7 @@ impl<'a> Scope<'a> {
         self.grants.check(self.namespace, needs).err().map(|why| format!("NotGranted: {why}"))
     }
 
-    /// The message that a cluster is not granted or, without `cluster`, that no cluster that could do the work is
-    /// granted.
+    /// The message that `cluster` is not granted. For `None`, the message says that no suitable cluster is granted.
     pub fn refusal(&self, cluster: Option<&str>) -> String {
         let need = cluster.map(|name| Need::Cluster(name.to_owned()));
         format!("NotGranted: {}", self.grants.refusal(self.namespace, need.as_slice()))
@@ -91,8 +95,10 @@ pub fn record_refusal(status: &mut OperationStatus, why: &str, now: Timestamp) {
     status.set_problem(Some((Reason::NotGranted, &why.replace("NotGranted: ", ""))), now);
 }
 
-/// The clusters that may receive the credentials of a Storage or a repository in order to maintain it. These are the
-/// clusters that are granted to the largest number of the namespaces that may use the place.
+/// The clusters that may receive the credentials of a Storage or repository (`place`) in order to maintain it.
+///
+/// Among the namespaces that may use `place`, each cluster counts those to which it is granted. The clusters with the
+/// highest count are returned.
 pub fn maintenance_clusters<T>(grants: &Grants, place: &Need, clusters: &BTreeMap<String, T>) -> BTreeSet<String> {
     let users: Vec<&String> =
         grants.namespaces.keys().filter(|namespace| !grants.is_open() && grants.allows(namespace, place)).collect();
