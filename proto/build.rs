@@ -19,7 +19,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     files.sort();
     files.extend(OF_KUBELETS.map(|file| root.join(file)));
     let descriptors = protox::compile(&files, [root])?;
-    // Access rules are per method; a method without a rule fails the build.
+    // List the paths of Fluvial's own methods. Each needs an access rule, or else the build fails.
     let ours = descriptors.file.iter().filter(|file| file.package().starts_with("fluvial."));
     let methods = ours.flat_map(|file| {
         let of_service = |service: &'_ prost_types::ServiceDescriptorProto| {

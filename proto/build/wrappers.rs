@@ -10,6 +10,7 @@ const WITH_CLIENT: [&str; 7] =
 
 /// Generates a call of `service!` for each service.
 pub fn services(descriptors: &FileDescriptorSet) -> String {
+    // Each call names the service, its response stream types, and the signatures of its methods.
     let call = |(module, service): (&str, &ServiceDescriptorProto)| {
         let name = service.name();
         let snake_case = service.name().to_snake_case();
@@ -61,7 +62,7 @@ fn message(module: &str, name: &str) -> String {
     format!("crate::{module}::{}", name.rsplit('.').next().unwrap_or(name).to_upper_camel_case())
 }
 
-/// The message's type, or a `stream` of it.
+/// The Rust type of the message `name`. If `is_streamed`, it is wrapped in the generic type named by `stream`.
 fn streamed(stream: &str, is_streamed: bool, module: &str, name: &str) -> String {
     if is_streamed { format!("{stream}<{}>", message(module, name)) } else { message(module, name) }
 }

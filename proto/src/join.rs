@@ -41,7 +41,7 @@ impl fmt::Display for JoinFailure {
 
 impl Error for JoinFailure {
     fn source(&self) -> Option<&(dyn Error + 'static)> {
-        // The message of a transport error repeats its first cause.
+        // A transport error's message repeats its first cause, so that cause is skipped.
         let cause = self.0.source()?;
         if cause.to_string() == self.0.message() { cause.source() } else { Some(cause) }
     }
@@ -65,6 +65,7 @@ pub async fn request(
             Ok(Ok(response)) => return Ok(response.into_inner()),
             Ok(Err(status)) => JoinFailure(Box::new(status)),
             Err(_) => {
+                // After the deadline, the previous attempt's failure is reported if there is one, as it says more.
                 let timeout = Status::deadline_exceeded(format!("no answer within {TIMEOUT:?}"));
                 return Err(previous.unwrap_or_else(|| JoinFailure(Box::new(timeout))));
             }

@@ -35,7 +35,7 @@ impl v1::Assign {
     /// Whether this fits in a message that an agent accepts. A larger message would end the session, and be sent again
     /// in the next session.
     pub fn fits_in_a_message(&self) -> bool {
-        // The enclosing message adds a tag and a length.
+        // The 16 bytes allow for the tag and the length that the enclosing message adds.
         prost::Message::encoded_len(self) + 16 <= MAX_AGENT_MESSAGE
     }
 }

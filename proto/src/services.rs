@@ -32,6 +32,7 @@ impl GrpcServices {
         Self { max_request_bytes, max_response_bytes, ..self }
     }
 
+    /// Finishes the set, and returns the router that a server uses to dispatch calls.
     pub fn into_routes(self) -> Routes {
         self.routes.prepare()
     }

@@ -32,6 +32,7 @@ type Dialling = BoxFuture<'static, Result<TokioIo<Box<dyn Connection>>, BoxError
 pub struct Connector(Box<dyn Fn(Uri) -> Dialling + Send + Sync>);
 
 impl Connector {
+    /// Creates a connector that calls `dial` for each new connection, and ignores the channel's URI.
     pub fn new<F, C, E>(dial: impl Fn() -> F + Send + Sync + 'static) -> Self
     where
         F: Future<Output = Result<C, E>> + Send + 'static,

@@ -47,6 +47,7 @@ fn entry(number: u64) -> Entry {
 /// of the latency.
 async fn measure(store: &RaftStore, kind: Kind, clients: usize) -> (f64, Duration, Duration) {
     let end = Instant::now() + CASE;
+    // Each client repeats its request until the time is up, and records the latencies.
     let tasks: Vec<_> = (0..clients)
         .map(|client| {
             let store = store.clone();
@@ -82,6 +83,7 @@ async fn measure(store: &RaftStore, kind: Kind, clients: usize) -> (f64, Duratio
 }
 
 #[tokio::main]
+// Start three nodes, and measure each kind of request against the leader and against a follower.
 async fn main() {
     let temp = tempfile::tempdir_in(std::env::args().nth(1).map_or_else(std::env::temp_dir, PathBuf::from)).unwrap();
     let nodes = cluster(3, temp.path(), |_| {}).await;

@@ -14,7 +14,8 @@ use std::path::Path;
 
 use crate::marker::sync_dir;
 
-/// Magic, commit count (little endian) and a CRC-32C of both. Fits in one sector, so writes are atomic.
+/// The file's size. It holds a magic number, the commit count (little endian) and a CRC-32C of both. That fits in one
+/// sector, so writes are atomic.
 const BYTES: usize = 16;
 const MAGIC: [u8; 4] = *b"FVLM";
 
@@ -38,7 +39,8 @@ impl CommitCounter {
         Ok(Self(file))
     }
 
-    /// A lower bound on the number of synced commits.
+    /// Reads the count, which is a lower bound on the number of synced commits. The inner error means that the file is
+    /// corrupt; a new file of zeros counts as 0.
     pub fn read(&self) -> io::Result<Result<u64, Damaged>> {
         let mut bytes = [0; BYTES];
         if self.0.metadata()?.len() != BYTES as u64 {

@@ -62,8 +62,8 @@ impl Config {
 pub struct Timings {
     /// The leader's heartbeat interval.
     pub heartbeat: Duration,
-    /// A follower starts an election after `election_max` of silence plus a random time between the minimum and the
-    /// maximum.
+    /// The lower bound of an election's random delay. A follower starts an election after `election_max` of silence
+    /// plus a random time between `election_min` and `election_max`.
     pub election_min: Duration,
     pub election_max: Duration,
     /// How long a call waits for a leader, a quorum or the state machine before it gives up.

@@ -31,7 +31,8 @@ pub(crate) struct Inner {
     pub changing: tokio::sync::Mutex<()>,
     /// Whether the catalog has again reached the state that it had before this node last stopped.
     pub recovered: watch::Sender<bool>,
-    /// Whether another node has called since [`crate::consensus::handover`] last looked.
+    /// Whether another node has called this one since [`crate::consensus::handover`] last checked. A leader uses it to
+    /// detect that it is unreachable.
     pub was_called: std::sync::atomic::AtomicBool,
     pub history: u64,
     pub space: Space,
@@ -58,9 +59,11 @@ pub(crate) struct OpenFiles {
 }
 
 impl OpenFiles {
-    /// Ends all writing; afterwards the directory can be opened again.
+    /// Closes the catalog and the log, so that the directory can be opened again. The catalog is marked as reusable
+    /// only if the node has not failed.
     pub fn close(self) {
-        machine::close(&self.catalog, self.health.failure().is_none());
+        let is_intact = self.health.failure().is_none();
+        machine::close(&self.catalog, is_intact);
         self.log.close();
     }
 }

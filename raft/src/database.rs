@@ -16,6 +16,7 @@ pub const DATABASE_VFS: &str = "unix-excl";
 /// SQLite's default page size, which all files have.
 pub(crate) const PAGE_BYTES: u64 = 4096;
 
+/// The path of a database's write-ahead log.
 pub(crate) fn wal_of(path: &Path) -> PathBuf {
     path.with_extension("db-wal")
 }
@@ -41,6 +42,7 @@ pub(crate) fn signed(number: u64) -> i64 {
     i64::try_from(number).unwrap_or(i64::MAX)
 }
 
+/// Converts an integer from SQLite back to an unsigned number. A negative one becomes 0.
 pub(crate) fn unsigned(number: i64) -> u64 {
     u64::try_from(number).unwrap_or(0)
 }

@@ -37,7 +37,7 @@ pub struct Failure {
     pub reason: String,
 }
 
-/// Classifies an error by its chain of causes.
+/// Classifies an error as `DiskFull` if any of its causes reports a full disk or quota, and otherwise as `Broken`.
 pub fn kind_of(error: &(dyn Error + 'static)) -> FailureKind {
     let mut next = Some(error);
     while let Some(error) = next {
@@ -150,12 +150,14 @@ impl Health {
     }
 }
 
-/// Fails the node when one write takes longer than `limit`. Each check counts for at most [`POLL_INTERVAL`], so a
-/// suspended process is not mistaken for a stalled disk.
+/// Marks the node as failed, and returns, when one disk write takes longer than `limit`.
+///
+/// Time is counted in checks, one per [`POLL_INTERVAL`], so a suspended process is not mistaken for a stalled disk.
 pub async fn watch_stalls(health: Arc<Health>, limit: Duration) {
-    let polls = u32::try_from(limit.as_millis() / POLL_INTERVAL.as_millis()).unwrap_or(u32::MAX).max(1);
+    let max_polls = u32::try_from(limit.as_millis() / POLL_INTERVAL.as_millis()).unwrap_or(u32::MAX).max(1);
     let mut ticks = tokio::time::interval(POLL_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    // For the log and the catalog: the write that the last check saw, and for how many checks it has been running.
     let mut last_seen = [(None, 0_u32); 2];
     loop {
         ticks.tick().await;
@@ -164,7 +166,7 @@ pub async fn watch_stalls(health: Arc<Health>, limit: Duration) {
             let current_write = worker.in_progress();
             *count = if current_write.is_some() && current_write == *write_sequence { *count + 1 } else { 0 };
             *write_sequence = current_write;
-            if *count >= polls {
+            if *count >= max_polls {
                 let reason = format!("the disk has stalled: a write of {what} took more than {limit:?}");
                 health.fail(FailureKind::DiskStalled, reason);
                 return;

@@ -54,7 +54,7 @@ const JOBS_PER_COMMIT: usize = 256;
 /// How many bytes of the newest entries stay in memory for followers and the state machine. 8 MiB holds about 8,000
 /// objects, several times the lag of a healthy follower.
 const CACHE_BYTES: usize = 8 << 20;
-/// Appends wait for the disk while more than this is in memory.
+/// Appends wait for the disk while more than this many bytes of entries are in memory.
 const UNSYNCED_BYTES: usize = 2 * CACHE_BYTES;
 /// How long a connection waits for another one's lock before it reports an error.
 const BUSY: std::time::Duration = std::time::Duration::from_secs(5);
@@ -81,6 +81,7 @@ struct State {
 }
 
 impl State {
+    /// Appends an entry to the in-memory cache, and makes it the last of the log.
     fn push(&mut self, entry: Entry) {
         if self.cache.is_empty() {
             self.cache_first = entry.log_id.index;
@@ -147,6 +148,7 @@ fn signed(index: u64) -> i64 {
     i64::try_from(index).unwrap_or(i64::MAX)
 }
 
+/// A CRC-32C of a record and its index, so that a record at the wrong index is detected too.
 fn record_checksum(index: u64, record: &[u8]) -> u32 {
     crc32c::crc32c_append(crc32c::crc32c(&index.to_le_bytes()), record)
 }
@@ -181,6 +183,7 @@ fn prepare(path: &Path) -> Result<Connection, LogError> {
     Ok(db)
 }
 
+/// Makes every commit sync, limits the write-ahead log, and creates the tables if they are missing.
 fn set_up(db: &Connection) -> rusqlite::Result<()> {
     db.pragma_update(None, "synchronous", "FULL")?;
     db.pragma_update(None, "wal_autocheckpoint", 1000)?;
@@ -191,7 +194,7 @@ fn set_up(db: &Connection) -> rusqlite::Result<()> {
     )
 }
 
-/// Creates a log in which everything up to `at` counts as committed under `vote` and purged.
+/// Creates a log without entries, in which everything up to `at` counts as committed and purged. `vote` is its vote.
 pub fn seed(path: &Path, vote: &Vote, at: LogId) -> Result<(), LogError> {
     let mut db = prepare(path)?;
     let mut seed = || {
@@ -229,6 +232,7 @@ impl LogStore {
         if extent.next != next {
             return Err(LogError::End { found: next, written: extent.next });
         }
+        // The log is intact, so start its writer.
         let reader = database::open_reader(path, BUSY).map_err(open_error)?;
         let (jobs, queue) = mpsc::channel(QUEUE);
         let inner = Arc::new(Inner {
@@ -302,7 +306,7 @@ impl LogStore {
             state.push(entry);
             state.shrink();
         }
-        // Earlier versions could store a commit index beyond the last entry.
+        // Earlier releases could store a commit index beyond the last entry. Such an index is ignored.
         let end = state.last.map_or(0, |last| last.index);
         state.committed = state.committed.filter(|id| id.index <= end);
         state.cache_first =
@@ -339,7 +343,8 @@ impl LogStore {
         ask(&lock(&self.inner.state).sizes)
     }
 
-    /// Lets the file give back its free pages while it is well above `bytes`.
+    /// Sets the log's target size. A purge returns free pages to the file system while the file is over 1.25 times
+    /// that.
     pub fn set_limit(&self, bytes: u64) {
         lock(&self.inner.state).limit = Some(bytes + bytes / 4);
     }
@@ -360,6 +365,7 @@ impl LogStore {
             bytes += entry_bytes(entry);
             first || bytes <= limit
         };
+        // The newest entries are in memory. If the range begins before them, that part is read from the database.
         let (cached_from, cached) = {
             let state = lock(&self.inner.state);
             let skip = usize::try_from(start.saturating_sub(state.cache_first)).unwrap_or(usize::MAX);
@@ -409,6 +415,7 @@ fn indexes(range: &impl RangeBounds<u64>) -> Range<u64> {
     start..end
 }
 
+/// Reads the index, the checksum and the encoded entry from a row of the table `entries`.
 fn read_row(row: &rusqlite::Row<'_>) -> rusqlite::Result<(u64, u32, Vec<u8>)> {
     let index: i64 = row.get(0)?;
     Ok((u64::try_from(index).unwrap_or(0), row.get(1)?, row.get(2)?))
@@ -475,6 +482,7 @@ impl Writer {
                 self.failed = Some(error.to_string());
             }
         }
+        // Entries that are now on disk may leave the cache.
         if self.failed.is_none() {
             let flushed = jobs.iter().rev().find_map(|job| match job {
                 Job::Append { entries, .. } => entries.last().map(|entry| entry.log_id.index),
@@ -487,6 +495,7 @@ impl Writer {
                 });
             }
         }
+        // Tell each caller the result.
         for job in jobs {
             let result = match &self.failed {
                 None => Ok(()),
@@ -509,7 +518,7 @@ impl Writer {
         }
     }
 
-    /// Writes `jobs`, the commit index and the log's new extent in one synced transaction.
+    /// Writes `jobs`, the commit index, and the log's new commit count and end (`Extent`) in one synced transaction.
     fn write(&mut self, jobs: &[Job], committed: Option<LogId>) -> rusqlite::Result<()> {
         let _working = self.health.log.begin();
         let mut limit = None;
@@ -640,6 +649,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             }
         }
         self.send(Job::Append { entries, done }).await?;
+        // Apply backpressure if the disk has fallen behind.
         if lock(&self.inner.state).cache_bytes > UNSYNCED_BYTES {
             self.run(|done| Job::Flush { done }).await?;
         }
@@ -649,6 +659,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     async fn truncate_after(&mut self, last: Option<LogId>) -> Result<(), io::Error> {
         let from = last.map_or(0, |last| last.index + 1);
         seen!(Truncated { from });
+        // Remove the entries from memory first, and then from the disk.
         {
             let mut state = lock(&self.inner.state);
             while state.cache.back().is_some_and(|entry| entry.log_id.index >= from) {

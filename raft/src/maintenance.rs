@@ -24,13 +24,14 @@ use crate::space::{PeerSpace, Volume};
 use crate::store::StoreError;
 use crate::types::Command;
 
-/// The pause between two rounds while writes arrive, and while none do.
+/// The pause between two rounds of maintenance while writes arrive. An idle store waits up to `IDLE_PAUSE` longer.
 const BUSY_PAUSE: Duration = Duration::from_millis(50);
 const IDLE_PAUSE: Duration = Duration::from_secs(1);
-/// The most that is purged from the log in one transaction, which keeps it short.
+/// The most bytes that one transaction purges from the log, so that it stays short.
 const PURGE_BYTES: u64 = 32 << 20;
 
-/// Waits for the next round, which comes soon if the last one left work or `progress` has changed.
+/// Waits for the next round of maintenance. It comes after a short pause if the last round left work (`has_work`) or if
+/// `progress` changes, and otherwise after a longer one.
 pub async fn next_round<T>(progress: &mut watch::Receiver<T>, has_work: bool) {
     tokio::time::sleep(BUSY_PAUSE).await;
     if !has_work {
@@ -46,6 +47,8 @@ pub async fn bound_files(inner: Arc<Inner>, log: LogStore, catalog: Arc<Mutex<Ca
     let mut purge_target = 0;
     loop {
         next_round(&mut applied, is_shrinking).await;
+
+        // Shrink the catalog and measure the disk.
         let catalog = Arc::clone(&catalog);
         let health = Arc::clone(&inner.shared.health);
         let space = inner.space.clone();
@@ -55,6 +58,8 @@ pub async fn bound_files(inner: Arc<Inner>, log: LogStore, catalog: Arc<Mutex<Ca
         let Some(volume) = volume else { continue };
         let limit = volume.log_limit();
         log.set_limit(limit);
+
+        // Take a snapshot if the log since the last one has reached its limit, or if that one is oversized or damaged.
         let snapshot_entries = inner.raft.metrics().borrow_watched().snapshot.map_or(0, |id| id.index + 1);
         let has_new_entries = *applied.borrow() > snapshot_entries;
         let is_due = (has_new_entries && log.sizes(|sizes| sizes.bytes_from(snapshot_entries)) >= limit)
@@ -66,6 +71,8 @@ pub async fn bound_files(inner: Arc<Inner>, log: LogStore, catalog: Arc<Mutex<Ca
                 return;
             }
         }
+
+        // Purge entries that the snapshot covers, until the log is a quarter below its limit.
         // Request a purge only once the previous one is done. Raft postpones a purge while it sends those entries to a
         // follower, so a target that kept moving might never be reached.
         if log.cut_before() >= purge_target
@@ -83,8 +90,10 @@ pub async fn bound_files(inner: Arc<Inner>, log: LogStore, catalog: Arc<Mutex<Ca
     }
 }
 
-/// Whether the catalog has shrunk so much that a new snapshot is worth its cost.
+/// Whether the snapshot is so much larger than the catalog that replacing it is worth the cost. That takes twice the
+/// catalog's size, or only 1/64 more if the disk is nearly full.
 fn has_oversized_snapshot(volume: &Volume) -> bool {
+    // The difference must in any case exceed 512 KiB.
     let slack = if volume.room().is_low() { volume.catalog / 64 } else { volume.catalog };
     volume.snapshot > volume.catalog + slack.max(512 << 10)
 }
@@ -97,7 +106,7 @@ pub async fn verify_snapshot(inner: Arc<Inner>) {
     }
 }
 
-/// While this node leads, bounds the history and the audit log of all nodes.
+/// Keeps the history and the audit log of all nodes within their size limits, whenever this node leads. Never returns.
 pub async fn bound_records(inner: Arc<Inner>) {
     let mut applied = inner.shared.applied();
     let mut retention = Retention::default();
@@ -140,9 +149,10 @@ async fn remove_excess(inner: &Inner, mut retention: Retention) -> Result<Retent
     Ok(retention)
 }
 
-/// Whether all nodes prune the audit log on request. A node of an earlier release would keep the records, and could
-/// later prune them by age with a checkpoint that the others lack. A node that does not answer may be of such a
-/// release, so it prevents pruning unless space is low.
+/// Whether all nodes can be expected to obey a command to prune the audit log.
+///
+/// A node of an earlier release would keep the records, and its hash chain could later diverge from the others. A node
+/// that does not answer may be of such a release, so it prevents pruning unless space is low.
 fn all_prune_audit(inner: &Inner) -> bool {
     let membership = inner.membership();
     let mut others = membership.membership().nodes().filter(|(id, _)| **id != inner.peers.self_id);

@@ -38,7 +38,7 @@ use crate::transport::{Network, PeerConnector, Peers};
 use crate::types::{Applied, Command};
 use crate::{maintenance, seed};
 
-/// How long a snapshot may take to be sent and installed: 2 GiB at 10 MiB/s, times three.
+/// How long a snapshot may take to be sent and installed. This is three times what 2 GiB take at 10 MiB/s.
 const SNAPSHOT_LIMIT: Duration = Duration::from_secs(600);
 /// How long shutdown waits for work in progress.
 const SHUTDOWN: Duration = Duration::from_secs(10);
@@ -148,13 +148,15 @@ impl RaftStore {
             let projection = config.projection;
             let id = config.node_id;
             let cluster = config.cluster_id.clone();
-            let after = config.snapshot_after;
+            let snapshot_after = config.snapshot_after;
             let health = Arc::new(Health::default());
             // Opening checks the files on disk, which takes too long for an async thread.
-            let opened = blocking(move || open_files(&dir, projection, id, &cluster, after, health)).await;
+            let opened = blocking(move || open_files(&dir, projection, id, &cluster, snapshot_after, health)).await;
             // The first error is a failure of the blocking task, and the second is that of `open_files`.
             let Opened { files, machine, shared, snapshots, space } =
                 opened.map_err(|error| OpenError::Start { reason: error.to_string() })??;
+
+            // Start Raft on those files, and assemble the state that the node's tasks share.
             let log = files.log.clone();
             let catalog = machine.catalog();
             let peers = Arc::new(Peers::new(id, config.cluster_id.clone(), connector));
@@ -180,6 +182,8 @@ impl RaftStore {
                 space,
                 files: Mutex::new(Some(files)),
             });
+
+            // Start the background tasks.
             let mut tasks = vec![
                 fluvial_runtime::spawn(follow_leadership(Arc::clone(&inner))),
                 fluvial_runtime::spawn(follow_recovery(Arc::clone(&inner))),
@@ -189,7 +193,7 @@ impl RaftStore {
                 fluvial_runtime::spawn(health::watch_stalls(Arc::clone(&inner.shared.health), config.timings.disk)),
                 fluvial_runtime::spawn(stop_when_failed(Arc::clone(&inner))),
             ];
-            // These tasks follow the real disk and network, on which a simulation must not depend.
+            // These tasks depend on the real disk and network, so a simulation does not run them.
             if !is_simulated() {
                 tasks.extend([
                     fluvial_runtime::spawn(handover::step_down_if_unreachable(Arc::clone(&inner))),
@@ -294,7 +298,7 @@ impl RaftStore {
         self.inner.shared.path()
     }
 
-    /// Increases when a snapshot replaces the catalog file; existing connections must then be reopened.
+    /// A number that increases when a snapshot replaces the catalog file. Existing connections must then be reopened.
     pub fn catalog_generation(&self) -> u64 {
         self.inner.shared.generation()
     }
@@ -317,6 +321,7 @@ impl RaftStore {
     /// Stops the node. All acknowledged writes are already on disk.
     pub fn shutdown(&self) -> BoxFuture<'_, ()> {
         async move {
+            // Stop the background tasks, then Raft, and close the files last.
             let tasks = std::mem::take(&mut *self.tasks.0.locked());
             for task in &tasks {
                 task.abort();
@@ -370,7 +375,8 @@ impl RaftStore {
         }
     }
 
-    /// Proposes a command and waits for its result. Its size counts as a pending write on the disk meanwhile.
+    /// Proposes a command and waits for its result. While it waits, the command's size counts against the free disk
+    /// space.
     async fn command(&self, kind: v1::command::Kind) -> Result<Applied, StoreError> {
         let command = Command(Bytes::from(v1::Command { kind: Some(kind), prune_audit: 0 }.encode_to_vec()));
         let _writing = self.inner.space.writing(command.0.len() as u64);
@@ -396,6 +402,7 @@ fn open_files(
     snapshot_after: u64,
     health: Arc<Health>,
 ) -> Result<Opened, OpenError> {
+    // Check that the directory belongs to this node, and open the log.
     std::fs::create_dir_all(dir).map_err(|source| OpenError::Dir { dir: dir.to_owned(), source })?;
     let lock = marker::lock(dir)?;
     let log_path = dir.join(seed::LOG);
@@ -405,18 +412,27 @@ fn open_files(
         marker::write(dir, id, cluster)?;
     }
     let space = Space::of(dir);
-    // A killed node may have applied entries that its own log had not synced yet. Such a catalog is not reused.
+
+    // Reuse the catalog only if the log reaches its last applied entry. A killed node may have applied entries that its
+    // own log had not synced yet.
     let reused = Catalog::reuse(dir, projection, &space)?;
     let fits_log = |catalog: &Catalog| catalog.at.applied.map_or_else(|| log.cut_before() == 0, |id| log.reaches(id));
     let reused = reused.filter(|catalog| known_bug!(AppliedApart) || fits_log(catalog));
+
+    // A snapshot that the reused catalog has already passed is not needed to start, so it is verified later.
     let applied = reused.as_ref().and_then(|catalog| catalog.at.applied);
     let is_unneeded = |snapshot| !is_simulated() && Some(snapshot) <= applied && log.reaches(snapshot);
     let snapshots = Snapshots::open_unverified(dir, space.clone(), snapshot_after, is_unneeded)
         .map_err(|source| OpenError::Snapshots { dir: dir.to_owned(), source })?;
     let snapshots = Arc::new(snapshots);
+
+    // A new catalog can be rebuilt only if the snapshot covers every entry that the log has purged.
     let catalog = match reused {
         Some(catalog) => catalog,
-        None => Catalog::create(dir, projection, &space, snapshots.entries() >= log.cut_before())?,
+        None => {
+            let can_be_rebuilt = snapshots.entries() >= log.cut_before();
+            Catalog::create(dir, projection, &space, can_be_rebuilt)?
+        }
     };
     let (machine, shared) = StateMachine::over(catalog, Arc::clone(&snapshots), Arc::clone(&health));
     if snapshots.remove_damaged().map_err(|source| OpenError::Snapshots { dir: dir.to_owned(), source })? {
@@ -435,7 +451,7 @@ async fn stop_when_failed(inner: Arc<Inner>) {
         tracing::error!(reason = failure.reason, kind = ?failure.kind, "this node is stopping");
     }
     inner.leadership.send_modify(|leadership| *leadership = Leadership { leader: None, is_self: false, ..*leadership });
-    // This may block on the disk; nothing is sent meanwhile.
+    // Shutting down may block on the disk, but Raft sends no messages meanwhile.
     if inner.raft.shutdown().await.is_err() {
         tracing::error!("the node's core panicked");
     }
@@ -464,6 +480,7 @@ async fn follow_leadership(inner: Arc<Inner>) {
         };
         inner.leadership.send_if_modified(|current| std::mem::replace(current, latest) != latest);
         if metrics.changed().await.is_err() {
+            // Raft has stopped. This call records a failure if the stop was unexpected.
             has_ended(&inner);
             inner
                 .leadership
@@ -480,7 +497,8 @@ async fn follow_recovery(inner: Arc<Inner>) {
     }
 }
 
-/// Bounds the number of revisions. The leader proposes compactions, so that all replicas compact identically.
+/// Keeps the history within its limit on the number of revisions. The leader proposes the compactions, so that all
+/// replicas compact identically.
 async fn forget_history(inner: Arc<Inner>) {
     // Compact a hundredth of the history at a time, which keeps each deleting transaction short.
     let slack = (inner.history / 100).max(1);
@@ -563,9 +581,10 @@ impl Store for RaftStore {
         self.inner.leadership.subscribe()
     }
 
-    /// Names a leader only if a majority confirms it now. Raft's own state is not enough, because a node remembers its
-    /// leader until a new one is elected, which needs a majority. Nor are heartbeats, which a leader in a minority
-    /// keeps sending.
+    /// The current leadership, which names a leader only if a majority confirms it now.
+    ///
+    /// Raft's own state is not enough, because a node remembers its leader until a majority elects a new one.
+    /// Heartbeats prove nothing either, because a leader in a minority keeps sending them.
     async fn confirmed_leadership(&self) -> Leadership {
         let known = *self.inner.leadership.borrow();
         if known.leader.is_some() && read::has_quorum(&self.inner).await {

@@ -1,4 +1,4 @@
-//! ② A catalog that follows an external history; `fluvial-etcd` reads from it.
+//! ② A local catalog that mirrors an external store, such as etcd. The crate `fluvial-etcd` serves its reads from it.
 //!
 //! It has the state machine's tables, projection, history and watchers, but no log. The caller supplies changes in
 //! order ([`Replica::apply`]) or, if those were compacted, the full state at one revision ([`Replica::fill`]).
@@ -31,9 +31,9 @@ use crate::marker::{self, MarkerError};
 use crate::space::Space;
 use crate::store::{ListRequest, Listing, StoreError, Watch};
 
-/// Changes between checks of the history's size: 1% of the default retention.
+/// The number of applied changes between two checks of the history's size. It is 1% of the default retention.
 const TRIM_INTERVAL: usize = 1000;
-/// Holds audit records during a resync until all have arrived.
+/// Creates the table that holds audit records during a resync, until all of them have arrived.
 const AUDIT_TABLE: &str = "CREATE TABLE IF NOT EXISTS fv_filling (revision INTEGER PRIMARY KEY, entries BLOB NOT NULL)";
 /// The file name prefix of catalogs being resynced.
 const UNFINISHED: &str = "incoming-";
@@ -101,7 +101,7 @@ pub struct Filling {
 }
 
 impl Replica {
-    /// Opens or creates the catalog in `dir`, and locks the directory.
+    /// Opens or creates the catalog in `dir`, and locks the directory. `history` is the number of changes to keep.
     ///
     /// # Errors
     /// If the directory is in use or corrupt, or on an I/O error.
@@ -111,7 +111,9 @@ impl Replica {
         remove_unfinished(dir).map_err(|source| ReplicaError::Dir { dir: dir.to_owned(), source })?;
         let space = Space::of(dir);
         let reused = Catalog::reuse(dir, projection, &space)?;
-        let catalog = reused.map_or_else(|| Catalog::create(dir, projection, &space, true), Ok)?;
+        // The external store can always supply the data again.
+        let can_be_rebuilt = true;
+        let catalog = reused.map_or_else(|| Catalog::create(dir, projection, &space, can_be_rebuilt), Ok)?;
         let source = source_of(&catalog.db).map_err(ReplicaError::Source)?;
         let revision = Revision(catalog.at.revision);
         let shared = Arc::new(Shared::new(&catalog.path, catalog.generation, revision, 0, Arc::default()));
@@ -119,7 +121,7 @@ impl Replica {
         Ok(Self { dir: dir.into(), open: Arc::new(Mutex::new(Some(open))), shared, history, projection, space })
     }
 
-    /// Identifies the upstream store; empty until the first sync.
+    /// The name of the external store that the catalog mirrors; empty until the first sync.
     pub fn source(&self) -> String {
         self.lock().as_ref().map(|open| open.source.clone()).unwrap_or_default()
     }
@@ -227,10 +229,14 @@ impl Replica {
     /// to do.
     fn tidy(&self) -> Result<bool, StoreError> {
         let mut open = self.lock();
-        let open = open.as_mut().filter(|_| self.failure().is_none()).ok_or_else(closed)?;
+        let open = match open.as_mut() {
+            Some(open) if self.failure().is_none() => open,
+            _ => return Err(closed()),
+        };
         let cut = open.retention.history_cut(&open.catalog.db, &self.space).map_err(query::failed)?.map(Revision);
         if cut.is_some() {
             let _working = self.shared.health.machine.begin();
+            // With no changes and revision 0, this only compacts the history.
             open.apply(Vec::new(), Vec::new(), Revision(0), cut, self.history).map_err(query::failed)?;
         }
         Ok(open.catalog.tidy(&self.shared.health) || cut.is_some())
@@ -241,7 +247,8 @@ impl Replica {
         self.shared.health.is_idle()
     }
 
-    /// Stops writing, so that the directory can be reopened. After a failure, the catalog is resynced from scratch.
+    /// Stops writing, so that the directory can be reopened. The catalog's checksum is written only if there was no
+    /// failure; without it, the next start resyncs from scratch.
     pub fn close(&self) {
         if let Some(mut open) = self.lock().take()
             && self.failure().is_none()
@@ -288,7 +295,7 @@ impl Replica {
         self.shared.path()
     }
 
-    /// Increases when a resync replaces the catalog file.
+    /// A number that increases whenever a resync replaces the catalog file.
     pub fn generation(&self) -> u64 {
         self.shared.generation()
     }
@@ -314,6 +321,8 @@ impl Open {
         let mut state = read_state(db)?;
         let already_applied = Revision(state.revision);
         let txn = db.transaction()?;
+
+        // Record the changes and audit entries that are newer than the catalog.
         let mut events = Vec::with_capacity(changes.len());
         for Change { revision, key, value } in changes.into_iter().filter(|change| change.revision > already_applied) {
             let previous = query::get(&txn, &key)?;
@@ -332,6 +341,8 @@ impl Open {
         // Sort by revision and key, so that watchers see the same order as when they read the events from the history.
         events.sort_by(|a: &Arc<Event>, b| (a.revision, &a.key).cmp(&(b.revision, &b.key)));
         state.revision = state.revision.max(upto.0);
+
+        // Compact the history as far as the caller asks, and now and then to the limit on its length.
         self.untrimmed += events.len();
         let mut compacted = forget.map_or(0, |forget| forget.0.min(state.revision));
         if self.untrimmed >= TRIM_INTERVAL {
@@ -370,7 +381,8 @@ fn oldest_kept(db: &Connection, history: usize) -> rusqlite::Result<Option<u64>>
         .optional()
 }
 
-/// The upstream store that a catalog follows.
+/// Reads the name of the external store that a catalog mirrors; empty if it has none yet. Creates the table for that
+/// name if it is missing.
 fn source_of(db: &Connection) -> rusqlite::Result<String> {
     db.execute_batch("CREATE TABLE IF NOT EXISTS fv_source (one INTEGER PRIMARY KEY CHECK (one = 1), source TEXT)")?;
     let source = db.query_row("SELECT source FROM fv_source", [], |row| row.get(0)).optional()?;
@@ -378,7 +390,7 @@ fn source_of(db: &Connection) -> rusqlite::Result<String> {
 }
 
 impl Filling {
-    /// Adds a page of keys.
+    /// Adds a page of keys and values to the new catalog.
     pub async fn put(mut self, page: Vec<KeyValue>) -> Result<Self, StoreError> {
         blocking(move || {
             let txn = self.db.transaction().map_err(query::failed)?;
@@ -391,7 +403,8 @@ impl Filling {
         .await
     }
 
-    /// Adds a page of audit records, in any order.
+    /// Stores a page of encoded audit entries, each with its revision, in a temporary table. Pages may come in any
+    /// order, since [`Filling::order_audit`] sorts them.
     pub async fn put_audit(mut self, page: Vec<(Revision, Vec<u8>)>) -> Result<Self, StoreError> {
         blocking(move || {
             let write = |db: &mut Connection| {
@@ -434,8 +447,10 @@ impl Filling {
         .await
     }
 
-    /// Marks the state as complete and renames the file into place.
+    /// Records the `source` and `revision` of the finished catalog, syncs its file, and renames it to the catalog of
+    /// `generation` in `dir`.
     fn finish(self, source: &str, revision: Revision, dir: &Path, generation: u64) -> Result<(), StoreError> {
+        // This call is only for its side effect of creating the table `fv_source`.
         source_of(&self.db).map_err(query::failed)?;
         let write = || {
             self.db.execute("INSERT INTO fv_source (one, source) VALUES (1, ?1)", [source])?;
@@ -468,6 +483,7 @@ fn closed() -> StoreError {
     StoreError::unavailable("the store is closed")
 }
 
+/// Runs `work` on the blocking pool. A failure of the task itself becomes a storage error.
 async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, StoreError> + Send + 'static,
 ) -> Result<T, StoreError> {

@@ -139,6 +139,8 @@ impl Seeding {
     pub fn finish(self) -> Result<(), SeedError> {
         let Self { seed, db, path, .. } = self;
         let Seed { dir, node_id, cluster_id, address, revision, .. } = seed;
+
+        // Record that the catalog has applied one entry, committed by this node as the only voter.
         let leader = LeaderId { term: 1, node_id };
         let log_id = LogId { leader_id: leader, index: INDEX };
         let single_voter =
@@ -156,6 +158,8 @@ impl Seeding {
         // Checkpoint, because only the main file is synced.
         db.query_row("PRAGMA wal_checkpoint(TRUNCATE)", [], |_| Ok(())).map_err(catalog)?;
         sync(&path)?;
+
+        // Write the snapshot, the catalog's checksum and the log. The marker comes last, as it declares them complete.
         let failed = |source| SeedError::Io { path: dir.clone(), source };
         let snapshots = Snapshots::open(&dir, u64::MAX).map_err(failed)?;
         snapshot::build(&db, &snapshots).map_err(failed)?;
@@ -167,6 +171,7 @@ impl Seeding {
     }
 }
 
+/// Syncs the file at `path` to disk.
 fn sync(path: &Path) -> Result<(), SeedError> {
     let failed = |source| SeedError::Io { path: path.to_owned(), source };
     File::open(path).and_then(|file| file.sync_all()).map_err(failed)

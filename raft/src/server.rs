@@ -51,14 +51,17 @@ pub fn add_peer_service(services: GrpcServices, store: &RaftStore) -> GrpcServic
         .peer_service(Box::new(PeerServer { inner: Arc::clone(&store.inner), reverted: Arc::new(Once::new()) }))
 }
 
+/// The status for a request that cannot be decoded.
 fn malformed(error: ShapeError) -> Status {
     Status::invalid_argument(error.to_string())
 }
 
+/// The status for a call that fails because this node has stopped.
 fn stopped(error: impl std::fmt::Display) -> Status {
     Status::unavailable(format!("this node has stopped: {error}"))
 }
 
+/// Decodes an append request from its protobuf message.
 fn append_request_in(request: v1::PeerAppendRequest) -> Result<AppendEntriesRequest<TypeConfig>, ShapeError> {
     Ok(AppendEntriesRequest {
         vote: vote_in(request.vote, "PeerAppendRequest")?,
@@ -68,12 +71,14 @@ fn append_request_in(request: v1::PeerAppendRequest) -> Result<AppendEntriesRequ
     })
 }
 
+/// Decodes a vote request from its protobuf message.
 fn vote_request_in(request: v1::PeerVoteRequest) -> Result<VoteRequest<TypeConfig>, ShapeError> {
     let mut vote = VoteRequest::new(vote_in(request.vote, "PeerVoteRequest")?, request.last_log_id.map(log_id_in));
     vote.leadership_transfer = request.leadership_transfer;
     Ok(vote)
 }
 
+/// Encodes a vote response as its protobuf message.
 fn vote_response_out(response: &VoteResponse<TypeConfig>) -> v1::PeerVoteResponse {
     v1::PeerVoteResponse {
         vote: Some(vote_out(&response.vote)),
@@ -83,7 +88,8 @@ fn vote_response_out(response: &VoteResponse<TypeConfig>) -> v1::PeerVoteRespons
 }
 
 impl PeerServer {
-    /// Refuses a call that was meant for another node.
+    /// Refuses a call that was meant for another cluster, node or protocol version. Otherwise notes that a peer has
+    /// reached this node, and returns the Raft instance that handles the call.
     fn check<T>(&self, request: &Request<T>) -> Result<&Raft, Status> {
         let metadata_value = |name: &str| request.metadata().get(name).and_then(|value| value.to_str().ok());
         if metadata_value(PEER_METADATA_CLUSTER) != Some(self.inner.peers.cluster.as_str()) {
@@ -103,7 +109,10 @@ impl PeerServer {
     /// for each call, possibly to a full disk.
     fn check_healthy<T>(&self, request: &Request<T>) -> Result<&Raft, Status> {
         let raft = self.check(request)?;
-        self.inner.shared.health.failure().map_or(Ok(raft), |failure| Err(stopped(failure)))
+        match self.inner.shared.health.failure() {
+            Some(failure) => Err(stopped(failure)),
+            None => Ok(raft),
+        }
     }
 
     /// Receives a snapshot into a temporary file, and verifies its length and checksum. Returns it with the sender's
@@ -113,6 +122,7 @@ impl PeerServer {
         mut parts: Streaming<v1::PeerSnapshotPart>,
     ) -> Result<(crate::types::Vote, Snapshot), Status> {
         use v1::peer_snapshot_part::Part;
+        // Decode the header.
         let header = match next_part(&mut parts).await? {
             Some(Part::Header(header)) => header,
             _ => return Err(Status::invalid_argument("the first part of a snapshot must be its header")),
@@ -124,11 +134,15 @@ impl PeerServer {
             .map_err(malformed)?;
         let meta = SnapshotMeta { last_log_id: header.last_log_id.map(log_id_in), last_membership: membership };
         let vote = vote_in(header.vote, "PeerSnapshotHeader").map_err(malformed)?;
-        // The received file replaces the retained snapshot, and is then copied to become the catalog.
+
+        // Check for room. The snapshot is stored twice, as the retained snapshot and as the new catalog, but the old
+        // snapshot's space becomes free.
         let replaced = self.inner.space.volume().map_or(0, |volume| volume.snapshot.min(header.bytes));
         if !self.inner.snapshots.has_space(header.bytes.saturating_mul(2) - replaced) {
             return Err(Status::resource_exhausted("this node's disk has no room for the snapshot"));
         }
+
+        // Write the chunks to a file, and compare their length and checksum with the header.
         let mut file = self.inner.snapshots.incoming().map_err(disk)?;
         let mut bytes = 0_u64;
         let mut crc32c = 0;
@@ -152,6 +166,7 @@ impl PeerServer {
     }
 }
 
+/// The status for an I/O error while a received snapshot is stored.
 fn disk(error: std::io::Error) -> Status {
     Status::internal(format!("cannot store the snapshot: {error}"))
 }

@@ -45,7 +45,7 @@ pub enum Seen {
     CatalogOpened { applied: Option<At>, revision: u64 },
     /// An entry was appended after `before`, but is not on disk yet. The digest covers the entry's bytes.
     Appended { before: Option<At>, at: At, digest: u32 },
-    /// The log was reported to Raft as synced up to here.
+    /// The log was reported to Raft as synced up to the entry `at`.
     Flushed { at: At },
     /// The vote was reported to Raft as synced.
     Voted { vote: Ballot },
@@ -87,6 +87,7 @@ pub(crate) fn seen(what: impl FnOnce() -> Seen) {
     }
 }
 
+/// A checksum of a log entry, by which a simulation compares the nodes' logs.
 pub(crate) fn digest(entry: &Entry) -> u32 {
     use prost::Message as _;
     crc32c::crc32c(&entry_out(entry).encode_to_vec())

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-/// Small records are counted together in runs of about this size, which is the precision of all answers.
+/// Consecutive small records are counted together, in runs of about this many bytes. All sizes are only that precise.
 const RUN_BYTES: u64 = 32 << 10;
 
 #[derive(Debug)]
@@ -41,6 +41,7 @@ impl Sizes {
         }
     }
 
+    /// The number of the newest record, if there is any.
     pub fn last(&self) -> Option<u64> {
         self.runs.back().map(|run| run.last)
     }
@@ -54,7 +55,8 @@ impl Sizes {
         self.runs.iter().rev().take_while(|run| run.last >= number).map(|run| run.bytes).sum()
     }
 
-    /// The number up to which records must be removed to free `bytes`.
+    /// The number of the last record to remove, starting from the oldest, in order to free `bytes` or as many as there
+    /// are. `None` if `bytes` is 0 or there are no records.
     pub fn freeing(&self, bytes: u64) -> Option<u64> {
         let mut freed = 0;
         let needed = self.runs.iter().take_while(|run| {

@@ -22,21 +22,22 @@ pub use self::volume::free_bytes;
 use crate::blocking::is_simulated;
 use crate::database::signed;
 
-/// The largest write that may use the margin.
+/// The largest write that may use the margin, which is the last part of a disk's room for new data.
 const SMALL_BYTES: u64 = 16 << 10;
 /// How many copies of each stored byte a disk must hold: in the catalog, its snapshot and the next snapshot.
 const COPIES: i64 = 3;
-/// A byte that is being written counts this many times against the room. It passes through the Raft log and the
+/// The factor by which bytes that are being written count against a disk's room. They pass through the Raft log and the
 /// write-ahead log, and other hubs accept writes at the same time.
 const IN_FLIGHT_WEIGHT: i64 = 8;
-/// For each byte that a namespace has added, it must leave this many bytes of the margin free. Its objects also cause
-/// SQL rows, statuses and audit records.
+/// For each byte that a namespace has added since space became low, it must leave this many bytes of the margin free.
+///
+/// The factor is high because the namespace's objects also cause SQL rows, statuses and audit records.
 const ADDED_WEIGHT: i64 = 32;
-/// How much administrators may write through one hub after the room has run out.
+/// How many bytes administrators may write through one hub after its disk has run out of room for new data.
 const REPAIR_BYTES: u64 = 2 << 20;
 /// A hub with less free space than this counts as full: it is about to stop even if all new data is refused.
 const FULL_BYTES: u64 = 2 << 20;
-/// How long a measurement is used.
+/// How long a measurement of the disk is reused before the disk is measured again.
 const FRESH: Duration = Duration::from_millis(20);
 
 /// New data was refused because a hub's disk is nearly full.
@@ -49,7 +50,7 @@ const FRESH: Duration = Duration::from_millis(20);
     .free_bytes >> 20
 )]
 pub struct NoSpace {
-    /// The hub that lacks space, unless it is the one that answers.
+    /// The id of the hub that lacks space; `None` if it is the hub that handles the request.
     pub hub: Option<u64>,
     pub free_bytes: u64,
 }
@@ -68,7 +69,8 @@ pub enum PeerSpace {
 struct State {
     measured: Option<(Instant, Option<Volume>)>,
     peers: BTreeMap<u64, PeerSpace>,
-    /// The size of the local catalog when the peers reported. Theirs have grown as much since then.
+    /// The size of the local catalog when the peers last reported. Their catalogs are assumed to have grown since then
+    /// by as much as this one.
     catalog_at_report: u64,
     /// The bytes that each namespace has added through this hub since space became low.
     added: BTreeMap<String, u64>,
@@ -104,13 +106,15 @@ impl Drop for Writing<'_> {
     }
 }
 
-/// The room of another hub, with its id, or of this hub.
+/// A hub's id and the room for new data on its disk. The id is `None` for this hub.
 type HubRoom = (Option<u64>, Room);
 
-/// Fails if any hub has less room than `needed` returns for it.
+/// Fails with the first hub whose room for new data is less than the bytes that `needed` computes for it.
 fn require(rooms: &[HubRoom], needed: impl Fn(&Room) -> i64) -> Result<(), NoSpace> {
-    let lacking = rooms.iter().find(|(_, room)| room.bytes < needed(room));
-    lacking.map_or(Ok(()), |(hub, room)| Err(NoSpace { hub: *hub, free_bytes: room.free_bytes }))
+    match rooms.iter().find(|(_, room)| room.bytes < needed(room)) {
+        Some((hub, room)) => Err(NoSpace { hub: *hub, free_bytes: room.free_bytes }),
+        None => Ok(()),
+    }
 }
 
 impl Space {
@@ -143,6 +147,7 @@ impl Space {
     /// While one snapshot replaces another, the space of the old one is neither free nor counted as reserved, and a
     /// measurement would refuse every team's writes.
     pub(crate) fn pause_measuring(&self) -> RwLockWriteGuard<'_, ()> {
+        // Refresh the measurement that is used during the pause.
         self.volume();
         self.0.measuring.write().ignore_poison()
     }
@@ -152,10 +157,14 @@ impl Space {
         self.volume().map(|volume| volume.room())
     }
 
-    /// The room that each running hub has. Hubs with full disks are left out if a majority can continue without them.
+    /// The room for new data on each running hub. Hubs with full disks are left out if a majority can continue without
+    /// them.
+    ///
+    /// Also resets the counts of the namespaces' and administrators' writes once space has recovered.
     pub(crate) fn rooms(&self) -> Vec<HubRoom> {
         let mut rooms: Vec<HubRoom> = self.room().map(|room| (None, room)).into_iter().collect();
         let mut state = self.state();
+        // A peer's report is out of date by the catalog's growth since then.
         let grown = self.0.catalog.load(Ordering::Relaxed).saturating_sub(state.catalog_at_report);
         for (id, peer) in &state.peers {
             if let PeerSpace::Reported(room) = peer {
@@ -163,7 +172,8 @@ impl Space {
             }
         }
         let can_write = |(_, room): &HubRoom| room.free_bytes >= FULL_BYTES;
-        if 2 * rooms.iter().filter(|hub| can_write(hub)).count() > state.peers.len() + 1 {
+        let has_writable_majority = 2 * rooms.iter().filter(|hub| can_write(hub)).count() > state.peers.len() + 1;
+        if has_writable_majority {
             rooms.retain(can_write);
         }
         if !rooms.iter().any(|(_, room)| room.is_low()) {
@@ -180,7 +190,8 @@ impl Space {
         self.rooms().iter().any(|(_, room)| room.is_low())
     }
 
-    /// Admits an object of `bytes` in a namespace. It is `growth` bytes larger than the object that it replaces.
+    /// Checks that every hub has room for an object of `bytes` in a namespace, and counts its `growth` against that
+    /// namespace. `growth` is how much larger it is than the object that it replaces.
     ///
     /// # Errors
     /// If a hub lacks the room.
@@ -188,6 +199,8 @@ impl Space {
         let rooms = self.rooms();
         let mut state = self.state();
         let added = state.added.get(namespace).copied().unwrap_or(0) + growth;
+        // A large write must leave the whole margin free. A small one may use the margin, but the more its namespace
+        // has added, the less of it.
         if bytes > SMALL_BYTES {
             let in_flight = IN_FLIGHT_WEIGHT * signed(self.0.in_flight.load(Ordering::Relaxed));
             require(&rooms, |room| room.margin_bytes + COPIES * signed(bytes) + in_flight)?;
@@ -198,8 +211,10 @@ impl Space {
         Ok(())
     }
 
-    /// Whether an administrator may make a write that [`Self::admit_object`] has refused. It must add little. Such
-    /// writes are unlimited while most hubs have room, and limited otherwise, because administrators run scripts too.
+    /// Whether an administrator may make a write that [`Self::admit_object`] has refused. Its `growth` must be small.
+    ///
+    /// Small writes are always allowed while most hubs have half of their margin left. All others count against
+    /// `REPAIR_BYTES`, because administrators can have runaway scripts too.
     pub fn admits_repair(&self, bytes: u64, growth: u64) -> bool {
         if growth > SMALL_BYTES {
             return false;
@@ -218,7 +233,7 @@ impl Space {
         repairs <= REPAIR_BYTES
     }
 
-    /// Admits `bytes` that every hub will keep outside the store, such as new manifest blocks.
+    /// Checks that every hub has room for `bytes` that it will keep outside the store, such as new manifest blocks.
     ///
     /// # Errors
     /// If a hub lacks the room.
@@ -227,8 +242,8 @@ impl Space {
         self.take(&self.rooms(), bytes, if bytes > SMALL_BYTES { 1 } else { 4 })
     }
 
-    /// Admits `bytes` on this hub's disk alone. They derive from data that was admitted, so they may use more of the
-    /// margin.
+    /// Checks that this hub's own disk has room for `bytes`. They are derived from data that was already accepted, so
+    /// they may use more of the margin that is kept for small writes.
     ///
     /// # Errors
     /// If this hub lacks the room.
@@ -238,8 +253,8 @@ impl Space {
         self.take(own.as_slice(), bytes, if bytes > SMALL_BYTES { 2 } else { 8 })
     }
 
-    /// Admits `bytes` if every hub then still has its margin divided by `divisor`. They count as used until the next
-    /// measurement.
+    /// Fails unless each hub in `rooms` can store `bytes` and still keep `1 / divisor` of its safety margin. On
+    /// success, the bytes count as used on this hub until its next measurement.
     fn take(&self, rooms: &[HubRoom], bytes: u64, divisor: i64) -> Result<(), NoSpace> {
         require(rooms, |room| signed(bytes).saturating_add(room.margin_bytes / divisor))?;
         if let Some((_, Some(volume))) = &mut self.state().measured {
@@ -255,11 +270,13 @@ impl Space {
         state.catalog_at_report = self.0.catalog.load(Ordering::Relaxed);
     }
 
+    /// What the hub `id` last reported about its disk; `None` if it is unknown.
     pub(crate) fn peer(&self, id: u64) -> Option<PeerSpace> {
         self.state().peers.get(&id).copied()
     }
 
-    /// Whether long reads of the catalog must end, because the write-ahead log that they hold is filling the disk.
+    /// Whether long reads of the catalog must end, because they keep its write-ahead log from being emptied and that
+    /// log is filling the disk.
     pub fn is_held_by_readers(&self) -> bool {
         self.0.is_held_by_readers.load(Ordering::Relaxed)
     }

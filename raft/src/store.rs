@@ -18,8 +18,8 @@ use crate::space::Space;
 pub const MAX_KEY_BYTES: usize = 1024;
 /// The maximum number of writes, and separately of comparisons, in one transaction.
 pub const MAX_TXN_OPS: usize = 512;
-/// The transaction size that every store supports: etcd's default, minus one for the audit record. Larger changes are
-/// split where possible.
+/// The number of operations per transaction that every store supports: etcd's default limit, minus one for the audit
+/// record. Larger changes are split where possible.
 pub const COMMON_TXN_OPS: usize = 127;
 /// The maximum size of the keys and values in one transaction: etcd's 1.5 MiB request limit, plus room for a large
 /// Secret.

@@ -41,8 +41,9 @@ pub const PEER_METADATA_FROM: &str = "fluvial-from";
 pub(crate) const PEER_METADATA_TO: &str = "fluvial-to";
 /// The metadata key for the hub-to-hub protocol version; a peer that omits it uses the first version.
 pub(crate) const PEER_METADATA_PROTOCOL: &str = "fluvial-protocol";
-/// This build's protocol version. It changes only when hubs could misunderstand each other: fields that are added do
-/// not change it, and a command that a hub does not know is refused by every hub.
+/// This build's protocol version. It changes only when hubs could misunderstand each other.
+///
+/// Adding a field does not change it. Neither does adding a command, because hubs refuse unknown commands.
 pub(crate) const PROTOCOL: u32 = 1;
 
 /// The size limit for messages between hubs. It is at least twice the largest expected message, which is 1 MiB of log
@@ -116,7 +117,7 @@ impl Peers {
         self.channels.locked()
     }
 
-    /// A client for node `id`.
+    /// A client for node `id`. It reuses the node's cached channel unless the address has changed.
     pub async fn client(&self, id: u64, address: &str) -> Result<PeerServiceClient<Channel>, ConnectError> {
         let cached = self
             .channels()
@@ -239,7 +240,7 @@ pub struct PeerNetwork {
 
 type Rpc<T> = Result<T, RPCError<TypeConfig>>;
 
-/// Reports a malformed response as a network error.
+/// Converts the error for a malformed response to Raft's network error.
 fn shape(error: ShapeError) -> RPCError<TypeConfig> {
     RPCError::Network(NetworkError::new(&error))
 }
@@ -259,11 +260,13 @@ impl PeerNetwork {
         RPCError::Unreachable(Unreachable::new(status))
     }
 
+    /// The error for a peer that did not answer the request `what` in time.
     fn timeout_error(&self, what: &str) -> RPCError<TypeConfig> {
         RPCError::Unreachable(Unreachable::from_string(format!("node {} did not answer {what} in time", self.id)))
     }
 
-    /// Runs one call within `limit`.
+    /// Makes one gRPC `call` to the peer, which must connect and answer within `limit`. `what` names the call in the
+    /// timeout's message. Changes of the peer's reachability are logged.
     async fn call<T, F>(
         &self,
         what: &str,
@@ -282,8 +285,8 @@ impl PeerNetwork {
         outcome
     }
 
-    /// Sends the append requests of `input` over one gRPC stream, and returns the stream of results. That ends after an
-    /// error or a refusal, or if the peer stops responding to outstanding requests.
+    /// Sends the append requests of `input` over one gRPC stream, and returns the stream of results. The results end
+    /// after an error or a refusal, or if the peer stops responding to outstanding requests.
     async fn stream<'s, S>(&'s self, mut input: S) -> Rpc<BoxStream<'s, Rpc<StreamAppendResult<TypeConfig>>>>
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
@@ -291,6 +294,8 @@ impl PeerNetwork {
         // openraft applies its back-off when the next request is polled. Poll before connecting, or a refused
         // connection would skip the back-off and be retried thousands of times a second.
         let Some(first) = input.next().await else { return Ok(Box::pin(futures::stream::empty())) };
+
+        // Open the stream, and count the requests that await a response.
         let outstanding = Arc::new(AtomicUsize::new(0));
         let sent = Arc::clone(&outstanding);
         let requests = futures::stream::iter([first]).chain(input).map(move |request| {
@@ -302,7 +307,8 @@ impl PeerNetwork {
             async move { client.append_stream(request).await }
         });
         let responses = opened.await?;
-        // The state becomes `None` after an error, which ends the stream.
+
+        // Yield each response. The state becomes `None` after an error or a refusal, which ends the stream.
         Ok(Box::pin(futures::stream::unfold(Some(responses), move |state| {
             let outstanding = Arc::clone(&outstanding);
             async move {
@@ -322,6 +328,8 @@ impl PeerNetwork {
                         }
                         Ok(Ok(None)) => return None,
                         Ok(Err(status)) => return Some((Err(self.failed(&status)), None)),
+                        // Silence is normal while no request is outstanding. Otherwise the second timeout in a row
+                        // fails.
                         Err(_) if outstanding.load(Ordering::Relaxed) == 0 => has_timed_out_once = false,
                         Err(_) if !has_timed_out_once => has_timed_out_once = true,
                         Err(_) => {
@@ -335,6 +343,7 @@ impl PeerNetwork {
     }
 }
 
+/// Encodes an append request as its protobuf message.
 pub fn append_out(request: AppendEntriesRequest<TypeConfig>) -> v1::PeerAppendRequest {
     v1::PeerAppendRequest {
         vote: Some(vote_out(&request.vote)),
@@ -344,6 +353,7 @@ pub fn append_out(request: AppendEntriesRequest<TypeConfig>) -> v1::PeerAppendRe
     }
 }
 
+/// Decodes a follower's answer to an append. The outer error means a malformed message, and the inner one a refusal.
 fn append_in(response: v1::PeerAppendResponse) -> Result<StreamAppendResult<TypeConfig>, ShapeError> {
     use v1::peer_append_response::Result as In;
     Ok(match response.result {
@@ -354,6 +364,7 @@ fn append_in(response: v1::PeerAppendResponse) -> Result<StreamAppendResult<Type
     })
 }
 
+/// Encodes the result of an append as its protobuf message.
 pub fn append_result_out(result: StreamAppendResult<TypeConfig>) -> v1::PeerAppendResponse {
     use v1::peer_append_response::Result as Out;
     v1::PeerAppendResponse {
@@ -365,6 +376,7 @@ pub fn append_result_out(result: StreamAppendResult<TypeConfig>) -> v1::PeerAppe
     }
 }
 
+/// Encodes a vote request as its protobuf message.
 fn vote_request_out(request: &VoteRequest<TypeConfig>) -> v1::PeerVoteRequest {
     v1::PeerVoteRequest {
         vote: Some(vote_out(&request.vote)),
@@ -373,6 +385,7 @@ fn vote_request_out(request: &VoteRequest<TypeConfig>) -> v1::PeerVoteRequest {
     }
 }
 
+/// Decodes a vote response from its protobuf message.
 fn vote_response_in(response: v1::PeerVoteResponse) -> Rpc<VoteResponse<TypeConfig>> {
     let vote = vote_in(response.vote, "PeerVoteResponse").map_err(shape)?;
     Ok(VoteResponse::new(vote, response.last_log_id.map(log_id_in), response.granted))
@@ -425,6 +438,7 @@ impl RaftNetworkV2<TypeConfig> for PeerNetwork {
         vote_response_in(self.call("a pre-vote", option.soft_ttl(), call).await?)
     }
 
+    /// Streams a snapshot to the peer while another task reads its file, and returns the peer's vote.
     async fn full_snapshot(
         &mut self,
         vote: Vote,
@@ -440,7 +454,7 @@ impl RaftNetworkV2<TypeConfig> for PeerNetwork {
             crc32c: snapshot.snapshot.crc32c,
         };
         let (parts, stream) = mpsc::channel(SNAPSHOT_QUEUE);
-        // The task ends at the end of the file, on an error, or when the receiver is dropped.
+        // The reading task ends at the end of the file, on an error, or when the receiver is dropped.
         let reading = fluvial_runtime::spawn(read_parts(header, snapshot.snapshot, parts));
         let request = self.peers.request(self.id, ReceiverStream::new(stream));
         let sending = self
@@ -449,6 +463,7 @@ impl RaftNetworkV2<TypeConfig> for PeerNetwork {
             response = sending => response.map_err(StreamingError::from)?,
             closed = cancel => return Err(closed.into()),
         };
+        // Even if the peer has answered, the transfer fails if the file could not be read.
         match reading.await {
             Ok(Ok(())) => {}
             Ok(Err(error)) => return Err(StreamingError::Unreachable(Unreachable::new(&error))),
@@ -503,6 +518,7 @@ async fn read_parts(
     let mut file = snapshot.file;
     let mut at_start = true;
     loop {
+        // The file moves to the blocking pool for each read, and comes back with the chunk.
         let read = move || {
             if at_start {
                 file.rewind()?;

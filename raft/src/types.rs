@@ -74,14 +74,17 @@ const fn missing(message: &'static str, field: &'static str) -> ShapeError {
     ShapeError::Missing { message, field }
 }
 
+/// Encodes a log id as its protobuf message.
 pub fn log_id_out(id: &LogId) -> v1::RaftLogId {
     v1::RaftLogId { term: id.leader_id.term, node: id.leader_id.node_id, index: id.index }
 }
 
+/// Decodes a log id from its protobuf message.
 pub fn log_id_in(id: v1::RaftLogId) -> LogId {
     LogId { leader_id: LeaderId { term: id.term, node_id: id.node }, index: id.index }
 }
 
+/// Encodes a vote as its protobuf message.
 pub fn vote_out(vote: &Vote) -> v1::RaftVote {
     v1::RaftVote { term: vote.leader_id.term, node: vote.leader_id.node_id, committed: vote.committed }
 }
@@ -92,6 +95,7 @@ pub fn vote_in(vote: Option<v1::RaftVote>, message: &'static str) -> Result<Vote
     Ok(Vote { leader_id: LeaderId { term: vote.term, node_id: vote.node }, committed: vote.committed })
 }
 
+/// Encodes a membership, with its sets of voters and its nodes' addresses, as a protobuf message.
 pub fn membership_out(membership: &Membership<u64, BasicNode>) -> v1::RaftMembership {
     v1::RaftMembership {
         configs: membership
@@ -115,6 +119,7 @@ pub fn membership_in(membership: v1::RaftMembership) -> Result<Membership<u64, B
     Membership::new(configs, nodes).map_err(|_| ShapeError::Membership)
 }
 
+/// Encodes a membership and the id of its log entry as a protobuf message.
 pub fn stored_membership_out(stored: &StoredMembership) -> v1::RaftStoredMembership {
     v1::RaftStoredMembership {
         log_id: stored.log_id().as_ref().map(log_id_out),
@@ -122,11 +127,13 @@ pub fn stored_membership_out(stored: &StoredMembership) -> v1::RaftStoredMembers
     }
 }
 
+/// Decodes a membership and the id of its log entry from a protobuf message.
 pub fn stored_membership_in(stored: v1::RaftStoredMembership) -> Result<StoredMembership, ShapeError> {
     let membership = stored.membership.ok_or(missing("RaftStoredMembership", "membership"))?;
     Ok(StoredMembership::new(stored.log_id.map(log_id_in), membership_in(membership)?))
 }
 
+/// Encodes a log entry as its protobuf message.
 pub fn entry_out(entry: &Entry) -> v1::RaftEntry {
     use v1::raft_entry::Payload;
     v1::RaftEntry {
@@ -139,6 +146,7 @@ pub fn entry_out(entry: &Entry) -> v1::RaftEntry {
     }
 }
 
+/// Decodes a log entry from its protobuf message.
 pub fn entry_in(entry: v1::RaftEntry) -> Result<Entry, ShapeError> {
     use v1::raft_entry::Payload;
     Ok(Entry {
@@ -153,13 +161,14 @@ pub fn entry_in(entry: v1::RaftEntry) -> Result<Entry, ShapeError> {
 
 /// About how many bytes an entry takes, in memory and on the wire.
 pub fn entry_bytes(entry: &Entry) -> usize {
-    // 64 bytes for ids and framing.
+    // Allow 64 bytes for the entry's ids and framing.
     64 + match &entry.payload {
         EntryPayload::Normal(command) => command.0.len(),
         EntryPayload::Blank | EntryPayload::Membership(_) => 0,
     }
 }
 
+/// Encodes the result of applying a log entry as its protobuf message.
 pub fn applied_out(applied: Applied) -> v1::Applied {
     use v1::applied::Result as Out;
     v1::Applied {
@@ -173,6 +182,7 @@ pub fn applied_out(applied: Applied) -> v1::Applied {
     }
 }
 
+/// Decodes the result of applying a log entry from its protobuf message.
 pub fn applied_in(applied: v1::Applied) -> Result<Applied, ShapeError> {
     use v1::applied::Result as In;
     Ok(match applied.result {
@@ -190,6 +200,6 @@ pub struct SnapshotFile {
     pub file: File,
     pub bytes: u64,
     pub crc32c: u32,
-    /// The temporary file of a snapshot that was received and verified. Keeping it needs no copy.
+    /// The temporary file of a snapshot that was received and verified. It can be renamed into place without a copy.
     pub received: Option<tempfile::NamedTempFile>,
 }

@@ -1,4 +1,4 @@
-//! ② Databases that give their free pages back to the file system.
+//! ② SQLite databases that can shrink, by returning their free pages to the file system.
 
 use std::fs::File;
 use std::io;
@@ -12,12 +12,14 @@ use crate::database::{DATABASE_VFS, PAGE_BYTES, unsigned, wal_of};
 use crate::marker::sync_dir;
 use crate::space::free_bytes;
 
-/// Where SQLite's header has the four bytes that are zero if a database cannot shrink.
+/// The offset of a four-byte field in SQLite's header. The field is zero if auto-vacuum is off, in which case the
+/// database cannot shrink.
 const AUTO_VACUUM_OFFSET: u64 = 52;
-/// The free space that a conversion leaves.
+/// The free space that must remain on the disk while a database is copied to enable incremental vacuuming.
 const SPARE_BYTES: u64 = 4 << 20;
 
-/// Like [`crate::database::open`], but a new database is made so that it can shrink.
+/// Opens or creates a database like [`crate::database::open`], but enables incremental vacuuming for a new one, so that
+/// it can shrink.
 pub fn open(path: &Path, busy: Duration) -> rusqlite::Result<Connection> {
     let db = Connection::open_with_flags_and_vfs(path, OpenFlags::default(), DATABASE_VFS)?;
     db.busy_timeout(busy)?;
@@ -62,8 +64,10 @@ pub fn shrink_towards(db: &Connection, limit: u64) -> rusqlite::Result<()> {
     }
 }
 
-/// Rewrites a database of an earlier release so that it can shrink. The database must not be open. Returns whether its
-/// file may have changed. After a failure the database works as before.
+/// Rewrites a database without auto-vacuum, as earlier releases made them, so that it can shrink. It must not be open.
+///
+/// Returns whether the file may have changed, which is true even if the rewrite failed. After a failure the database
+/// works as before.
 pub fn convert(path: &Path) -> bool {
     let mut field = [0; 4];
     let read = File::open(path).and_then(|file| file.read_exact_at(&mut field, AUTO_VACUUM_OFFSET));

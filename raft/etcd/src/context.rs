@@ -26,11 +26,12 @@ pub(crate) struct Inner {
     pub leadership: watch::Sender<Leadership>,
     /// Whether the catalog has again reached the revision that it had before this hub last stopped.
     pub caught_up: watch::Sender<bool>,
-    /// Makes the running watch request a progress notification.
+    /// A signal that makes the running watch ask etcd for a progress notification.
     pub asked: watch::Sender<()>,
-    /// This hub does not campaign until this time.
+    /// This hub does not try to become the leader before this time, because it is handing leadership over.
     pub yields_until: watch::Sender<Option<Instant>>,
     pub reads: Reads,
+    /// How long a call waits for etcd.
     pub request: Duration,
 }
 
@@ -40,13 +41,13 @@ impl Inner {
         Instant::now() + self.request
     }
 
-    /// The name of this fleet's history in the given etcd cluster. The catalog stores the name to detect a change of
-    /// cluster.
+    /// Names the origin of the catalog's data: the id of the etcd `cluster` and this fleet's key prefix. The catalog
+    /// stores the name to detect a change of cluster.
     pub fn source(&self, cluster: u64) -> String {
         format!("etcd {cluster:x} {}", self.keys.prefix())
     }
 
-    /// A linearizable read.
+    /// Reads `key`, or the range that `options` describes, from etcd. The read is linearizable.
     pub async fn range(&self, key: &[u8], options: &GetOptions) -> Result<GetResponse, StoreError> {
         let call = |current: Arc<Current>| async move { current.kv.clone().get(key, Some(options.clone())).await };
         self.link.call(self.deadline(), RequestKind::Read, call).await
@@ -65,5 +66,5 @@ pub(crate) struct Waiting {
     pub answer: oneshot::Sender<Result<Revision, String>>,
 }
 
-/// The queue of waiting reads.
+/// The sending end of the queue of reads that wait for etcd's revision.
 pub(crate) type Reads = mpsc::Sender<Waiting>;

@@ -1,8 +1,8 @@
 //! ② Keeps the catalog in sync with etcd: a full read, then a watch.
 //!
 //! Each hub has one watch on all keys of its fleet. A broken watch resumes after the last applied revision; if etcd has
-//! compacted that, the catalog is resynced. Progress notifications confirm that nothing is missing up to a revision,
-//! which also counts other clients' writes.
+//! compacted that, the catalog is resynced. Progress notifications confirm that nothing is missing up to a revision.
+//! They are needed because etcd's revision also advances with other clients' writes.
 //!
 //! Invariants: nothing older than the catalog, or from a different etcd cluster, is applied; an etcd that was rolled
 //! back is not followed.
@@ -27,7 +27,7 @@ use crate::wire::{Key, KeyRange, decode_audit, header, key_value, revision, sign
 const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The delay before a broken watch is restarted.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
-/// The interval between progress requests, which etcd ignores while it is sending older events.
+/// The interval at which progress requests are repeated. etcd ignores such a request while it is sending older events.
 pub(crate) const PROGRESS_INTERVAL: Duration = Duration::from_millis(50);
 /// Keys per page of a resync, if they fit in one response.
 const PAGE: i64 = 1000;
@@ -54,7 +54,8 @@ async fn read_meta(inner: &Inner) -> Result<(Meta, u64), StoreError> {
     Ok((meta, header.cluster_id()))
 }
 
-/// Reads the metadata and the name of etcd's history, and checks that this hub may follow it.
+/// Reads the fleet's metadata and the name of the data's origin (see `Inner::source`). Fails if etcd holds another
+/// fleet, or is at an older revision than the catalog.
 async fn checked_meta(inner: &Inner) -> Result<(Meta, String), StoreError> {
     let (meta, cluster) = read_meta(inner).await?;
     if meta.fleet.as_ref() != Some(&inner.fleet) {
@@ -69,7 +70,8 @@ async fn checked_meta(inner: &Inner) -> Result<(Meta, String), StoreError> {
     Ok((meta, inner.source(cluster)))
 }
 
-/// Resyncs the catalog if it holds another history than etcd, and then applies the watch until that ends.
+/// Resyncs the catalog if its data came from another etcd cluster or prefix, and then applies the changes from a watch
+/// until the watch ends.
 async fn follow(inner: &Inner) -> Result<(), StoreError> {
     let (mut meta, mut source) = checked_meta(inner).await?;
     while inner.replica.source() != source {
@@ -77,12 +79,15 @@ async fn follow(inner: &Inner) -> Result<(), StoreError> {
         // The watch starts after the resync, so read the metadata again: it may have changed during the resync.
         (meta, source) = checked_meta(inner).await?;
     }
+
+    // Publish the metadata, and compact the catalog's history as far as the fleet has asked.
     let compacted = meta.compacted;
     let newest = meta.at;
     inner.meta.send_replace(meta);
     let local_revision = inner.replica.revision();
     inner.replica.apply(Vec::new(), Vec::new(), local_revision, Some(compacted)).await?;
 
+    // However the watch ends, its connection is dropped, so that the next attempt uses another member.
     let current = inner.link.connection(inner.deadline()).await?;
     let followed = watch(inner, &current, &source, newest).await;
     inner.link.failed(&current);
@@ -108,11 +113,14 @@ async fn watch(inner: &Inner, current: &Current, source: &str, newest: Revision)
     progress_wanted.mark_unchanged();
     let mut unanswered_since: Option<Instant> = Some(Instant::now());
     loop {
+        // Announce once that the hub has caught up.
         if inner.replica.revision() >= newest {
             inner.caught_up.send_if_modified(|caught_up| !std::mem::replace(caught_up, true));
         }
         let behind = !*inner.caught_up.borrow();
         let silent_at = unanswered_since.map(|since| since + IDLE_TIMEOUT);
+
+        // Wait for a response. Meanwhile request progress for readers, and give up if a request stays unanswered.
         let answer = tokio::select! {
             answer = answers.message() => answer,
             changed = progress_wanted.changed() => {
@@ -133,6 +141,8 @@ async fn watch(inner: &Inner, current: &Current, source: &str, newest: Revision)
                 return Err(StoreError::unavailable("etcd is not reporting watch progress"));
             }
         };
+
+        // Apply the response, unless it says that the watch cannot continue.
         let lost = |error| StoreError::unavailable(format!("the watch failed: {}", status(error).message()));
         let Some(answer) = answer.map_err(lost)? else { return Err(StoreError::unavailable("the watch ended")) };
         unanswered_since = None;
@@ -152,7 +162,7 @@ async fn watch(inner: &Inner, current: &Current, source: &str, newest: Revision)
     }
 }
 
-/// Requests a progress notification. A failure shows on the response stream, as an error or as silence.
+/// Requests a progress notification. Errors are ignored here, because the response stream then fails or goes silent.
 async fn request_progress(requests: &mut WatchRequestSender) {
     let _ = timeout(PROGRESS_INTERVAL, requests.request_progress()).await;
 }
@@ -225,6 +235,7 @@ impl Feed<'_> {
                         audit_batches.push(AuditBatch { revision: at, entries: decode_audit(kv.value())? });
                     }
                 }
+                // Events up to `meta.at` were already included when the metadata was read.
                 other if at > meta.at => meta.change(&other, written),
                 _ => {}
             }
@@ -240,7 +251,8 @@ impl Feed<'_> {
     }
 }
 
-/// Resyncs the catalog from etcd's state at one revision.
+/// Resyncs the catalog: reads all data and audit entries from etcd at one revision, page by page, and replaces the
+/// catalog's contents with them. `source` names the expected etcd cluster and prefix.
 async fn fill(inner: &Inner, source: &str) -> Result<(), StoreError> {
     let started = Instant::now();
     let mut at = 0;
@@ -252,6 +264,7 @@ async fn fill(inner: &Inner, source: &str) -> Result<(), StoreError> {
         loop {
             let options = GetOptions::new().with_range(range_end.clone()).with_limit(limit).with_revision(at);
             let page = match inner.range(&key, &options).await {
+                // The page did not fit into a response, so ask for fewer keys.
                 Err(StoreError::TooLarge { .. }) if limit > 1 => {
                     limit = (limit / 4).max(1);
                     continue;
@@ -282,7 +295,7 @@ async fn fill(inner: &Inner, source: &str) -> Result<(), StoreError> {
     Ok(())
 }
 
-/// Adds one page to the resync.
+/// Adds the values and audit entries of one page of etcd's keys to the catalog that a resync is building.
 async fn put(inner: &Inner, filling: Filling, page: &[KeyValue]) -> Result<Filling, StoreError> {
     let mut values = Vec::new();
     let mut audit_batches = Vec::new();

@@ -5,7 +5,7 @@
 //!
 //! Invariants: every call has a deadline; a write is resent only if it was certainly not applied; a connection carries
 //! calls only after the member has answered on it, and is not too old. The kernel also accepts connections for a member
-//! that is hung or dying, and a write sent on one would have an unknown outcome.
+//! that is hung or dying, and a write sent on such a connection would have an unknown outcome.
 
 use std::future::Future;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -33,7 +33,7 @@ const CONNECT: Duration = Duration::from_secs(2);
 const READ: Duration = Duration::from_secs(3);
 /// The delay before retrying a call that certainly had no effect.
 const PAUSE: Duration = Duration::from_millis(50);
-/// etcd disconnects clients that ping more often than every 5 s.
+/// The interval of HTTP/2 keep-alive pings. etcd disconnects clients that ping more often than every 5 s.
 const PING_INTERVAL: Duration = Duration::from_secs(10);
 const PING_TIMEOUT: Duration = Duration::from_secs(5);
 /// The maximum response size. Resync pages shrink until they fit. Watch responses are fragmented at etcd's request
@@ -44,8 +44,8 @@ const REQUEST_BYTES: usize = 1536 << 10;
 const REQUEST_OPS: usize = 128;
 /// The retry delay after a refusal that needs an administrator's action.
 const REFUSED_RETRY: Duration = Duration::from_secs(5);
-/// The oldest supported etcd. Earlier ones report a watch's progress ahead of its events, which are then lost, or not
-/// at all.
+/// The oldest supported etcd. Earlier versions either never report a watch's progress, or report it before they send
+/// the events, which the hub would then miss.
 const MIN_VERSION: [u64; 3] = [3, 5, 13];
 
 /// A connection to one member.
@@ -76,13 +76,13 @@ pub(crate) struct Link {
 /// What is known about the outcome of a failed call.
 #[derive(Debug)]
 enum Fault {
-    /// Not applied; can be retried on another member.
+    /// The call was not applied, and can be retried on another member.
     NotDone(String),
-    /// Possibly applied.
+    /// The call may have been applied.
     Unknown(String),
-    /// Not applied, because the auth token is no longer valid.
+    /// The call was not applied, because the auth token is no longer valid.
     Token(String),
-    /// Not applied, and retrying will not help.
+    /// The call was not applied, and retrying will not help.
     Refused(StoreError),
 }
 
@@ -109,7 +109,8 @@ impl Link {
         self.state.locked()
     }
 
-    /// The current connection; connects if there is none.
+    /// Returns the current connection, and connects if there is none. If connecting fails, the next attempt goes to the
+    /// next member.
     async fn current(&self, deadline: Instant) -> Result<Arc<Current>, Fault> {
         let late = |_| Fault::NotDone("another call has not reached etcd yet".to_owned());
         let _connecting = timeout_at(deadline, self.connecting.lock()).await.map_err(late)?;
@@ -180,18 +181,19 @@ impl Link {
         }
     }
 
-    /// Drops a connection, and moves to the next member if `next` is true.
-    fn leave(&self, number: u64, next: bool) {
+    /// Drops the connection with this `number`, unless it was already replaced. With `tries_next_member`, the next
+    /// connection goes to another member.
+    fn leave(&self, number: u64, tries_next_member: bool) {
         let mut state = self.state();
         if state.current.as_ref().is_some_and(|current| current.number == number) {
             state.current = None;
-            if next {
+            if tries_next_member {
                 state.at = (state.at + 1) % self.targets.len();
             }
         }
     }
 
-    /// Reports a failed connection, for example after a watch went silent.
+    /// Drops a connection that has failed, for example because its watch went silent, and moves on to the next member.
     pub fn failed(&self, current: &Current) {
         self.leave(current.number, true);
     }
@@ -209,6 +211,7 @@ impl Link {
     {
         let mut previous = None;
         loop {
+            // Make one attempt, and classify its failure.
             let fault = match Box::pin(self.current(deadline)).await {
                 Err(fault) => fault,
                 Ok(current) => {
@@ -222,6 +225,7 @@ impl Link {
                         Ok(Err(error)) => fault(&status(error), kind),
                         Err(_) => Fault::Unknown("etcd did not answer in time".to_owned()),
                     };
+                    // After a rejected token, reconnect to the same member. After other faults, try the next one.
                     match &fault {
                         Fault::NotDone(_) | Fault::Unknown(_) => self.leave(number, true),
                         Fault::Token(_) => self.leave(number, false),
@@ -230,6 +234,8 @@ impl Link {
                     fault
                 }
             };
+
+            // Give up if etcd has refused, if a write may have been applied, or if the time is up.
             let reason = match (fault, kind) {
                 (Fault::Refused(error), _) => return Err(error),
                 (Fault::Unknown(reason), RequestKind::Write { .. }) => {
@@ -275,6 +281,8 @@ fn channel(target: &Target, tls: Option<Arc<ClientConfig>>) -> Result<Channel, t
     // The connector can take the host only once, so any attempt to reconnect fails.
     let mut unused = Some(host);
     let mut host_once = move || unused.take().ok_or_else(|| std::io::Error::other("the connection was closed"));
+
+    // Connect over plain TCP, or else with a TLS handshake on top.
     let tls = if target.tls { tls } else { None };
     let Some(tls) = tls else {
         return Ok(endpoint.connect_with_connector_lazy(tower::service_fn(move |_| {
@@ -296,6 +304,7 @@ fn channel(target: &Target, tls: Option<Arc<ClientConfig>>) -> Result<Channel, t
     })))
 }
 
+/// Opens a TCP connection with Nagle's algorithm turned off.
 async fn connect(host: &str, port: u16) -> std::io::Result<TcpStream> {
     let socket = TcpStream::connect((host, port)).await?;
     socket.set_nodelay(true)?;
@@ -329,12 +338,16 @@ fn fault(status: &Status, kind: RequestKind) -> Fault {
     if never_sent(status) {
         return Fault::NotDone(fluvial_base::causes::chain(status).to_string());
     }
+
+    // Errors that a new auth token resolves.
     if status.code() == Code::Unauthenticated
         || mentions("user name is empty")
         || mentions("revision of auth store is old")
     {
         return Fault::Token(message.to_owned());
     }
+
+    // Errors that a retry cannot resolve, and that the store has its own error for.
     if mentions("required revision has been compacted") {
         return Fault::Refused(StoreError::Compacted { oldest: Revision(0) });
     }
@@ -351,6 +364,8 @@ fn fault(status: &Status, kind: RequestKind) -> Fault {
             return Fault::Refused(StoreError::TooLarge { what, size: ops, limit: REQUEST_OPS });
         }
     }
+
+    // An overloaded member has applied nothing. Other errors are classified by their gRPC code.
     if mentions("too many requests") {
         return Fault::NotDone(message.to_owned());
     }

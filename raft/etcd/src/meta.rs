@@ -12,7 +12,7 @@ use crate::wire::{Key, revision};
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct HubEntry {
     pub id: u64,
-    /// `HOST:PORT`.
+    /// The address at which other hubs reach this hub, as `HOST:PORT`.
     pub address: String,
 }
 

@@ -44,7 +44,7 @@ pub(crate) async fn run(inner: Arc<Inner>, cancel: CancellationToken) {
     }
 }
 
-/// Acquires a lease and keeps renewing it. Returns an error if the lease is lost.
+/// Acquires a lease, renews it until `cancel` fires, and then revokes it. Returns an error if the lease is lost.
 async fn hold(inner: &Inner, cancel: &CancellationToken) -> Result<(), StoreError> {
     let asked_at = Instant::now();
     let lease = grant(inner).await?;
@@ -72,6 +72,7 @@ async fn keep_lease_alive(
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let mut meta = inner.meta.subscribe();
     loop {
+        // This hub may act as the leader only while its lease is certainly valid.
         publish(inner, (Instant::now() < *good_until).then_some(lease));
         let leader = meta.borrow_and_update().leader;
         // If the outcome of the campaign is unknown, the watch will show who became leader.
@@ -79,6 +80,7 @@ async fn keep_lease_alive(
             Ok(()) | Err(StoreError::UnknownOutcome { .. }) => {}
             Err(error) => tracing::debug!(%error, "cannot acquire leadership"),
         }
+        // Wait for shutdown, a change of the metadata, or the time for the next renewal.
         tokio::select! {
             () = cancel.cancelled() => return Ok(()),
             changed = meta.changed() => if changed.is_err() { return Ok(()) },
@@ -117,7 +119,7 @@ async fn keep_alive(inner: &Inner, lease: i64, deadline: Instant) -> Result<bool
     inner.link.call(deadline, RequestKind::Read, call).await
 }
 
-/// Writes this hub's member entry.
+/// Writes this hub's member entry under `lease`. Fails if the hub was removed from the fleet.
 async fn register(inner: &Inner, lease: i64, deadline: Instant) -> Result<(), StoreError> {
     let entry = HubEntry { id: inner.id, address: inner.address.clone() };
     let value = serde_json::to_vec(&entry).map_err(StoreError::storage)?;
@@ -130,7 +132,8 @@ async fn register(inner: &Inner, lease: i64, deadline: Instant) -> Result<(), St
     Err(StoreError::unavailable("this hub was removed from the fleet"))
 }
 
-/// Acquires leadership if it is vacant or held by a previous process of this hub.
+/// Tries to become the leader if there is none. If a previous process of this hub still holds the leader key, the key
+/// is deleted instead, so that a new election follows.
 async fn campaign(inner: &Inner, leader: Option<Leader>, lease: i64, deadline: Instant) -> Result<(), StoreError> {
     let key = inner.keys.meta("leader");
     let (compare, success) = match leader {
@@ -146,8 +149,10 @@ async fn campaign(inner: &Inner, leader: Option<Leader>, lease: i64, deadline: I
     inner.write(request, deadline).await.map(|_| ())
 }
 
-/// Publishes the leadership locally. This hub counts as leader only while it holds `lease`. Without a lease it
-/// knows no leader, since it would not hear of a change.
+/// Tells this process's subscribers who the leader is. This hub counts as the leader only if the leader key is attached
+/// to `lease`.
+///
+/// Without a lease, no leader is published, because the hub may be cut off and would miss a change.
 fn publish(inner: &Inner, lease: Option<i64>) {
     let leader = if lease.is_some() { inner.meta.borrow().leader } else { None };
     let latest = Leadership {

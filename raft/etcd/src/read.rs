@@ -1,7 +1,7 @@
 //! ② Linearizable reads: get etcd's revision, then wait for the catalog to reach it.
 //!
-//! Reads that arrive during one request share the next. In a shared etcd this fleet may have no event at that revision;
-//! the watch is then asked for a progress notification.
+//! Reads that arrive while a request to etcd is in flight share the next request. If other clients use the same etcd,
+//! the revision may have no event for this fleet, so the watch is then asked for a progress notification.
 //!
 //! Invariants: the request starts after all the reads that share it; etcd confirms it with a quorum.
 
@@ -23,6 +23,7 @@ const QUEUE: usize = 4096;
 /// How long to wait for events before requesting progress: longer than their latency on a local network.
 const EVENT_TIMEOUT: Duration = Duration::from_millis(3);
 
+/// Creates the queue in which linearizable reads wait for etcd's revision.
 pub(crate) fn queue() -> (Reads, mpsc::Receiver<Waiting>) {
     mpsc::channel(QUEUE)
 }
@@ -32,12 +33,15 @@ pub(crate) async fn barrier(inner: &Inner) -> Result<(), StoreError> {
     let deadline = inner.deadline();
     let (answer, wait) = oneshot::channel();
     let closed = || StoreError::unavailable("the store is closed");
+
+    // Queue a request for etcd's current revision, wait for the answer, and then wait for the catalog to reach it.
     match timeout_at(deadline, inner.reads.send(Waiting { answer })).await {
         Ok(Ok(())) => {}
         Ok(Err(_)) => return Err(closed()),
         Err(_) => return Err(StoreError::unavailable("too many reads are waiting for etcd")),
     }
     let newest = match timeout_at(deadline, wait).await {
+        // The three layers are the timeout, the channel and etcd's answer.
         Ok(Ok(Ok(newest))) => newest,
         Ok(Ok(Err(reason))) => return Err(StoreError::unavailable(reason)),
         Ok(Err(_)) => return Err(closed()),
@@ -66,7 +70,7 @@ async fn applied(inner: &Inner, newest: Revision, deadline: Instant) -> Result<(
     }
 }
 
-/// Serves waiting reads until the store closes.
+/// Answers each batch of waiting reads with etcd's current revision, until the store closes.
 pub(crate) async fn run(inner: Arc<Inner>, mut queue: mpsc::Receiver<Waiting>) {
     let mut waiting = Vec::new();
     while queue.recv_many(&mut waiting, QUEUE).await > 0 {
@@ -78,7 +82,7 @@ pub(crate) async fn run(inner: Arc<Inner>, mut queue: mpsc::Receiver<Waiting>) {
     }
 }
 
-/// etcd's current revision, confirmed by a quorum.
+/// etcd's current revision, confirmed by a quorum. Fails if etcd was rolled back or replaced by another cluster.
 pub(crate) async fn newest(inner: &Inner) -> Result<Revision, StoreError> {
     // Read the catalog's revision before the request, because the watch can advance the catalog past the response's
     // revision while the request is in flight.

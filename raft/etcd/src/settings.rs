@@ -105,7 +105,7 @@ impl Settings {
         Ok(targets)
     }
 
-    /// The TLS configuration, if TLS is used.
+    /// Builds the TLS configuration from the certificate files. `None` if no CA is set.
     pub(crate) fn tls(&self) -> Result<Option<Arc<ClientConfig>>, SettingsError> {
         let Some(ca) = &self.ca else { return Ok(None) };
         let mut roots = RootCertStore::empty();
@@ -132,6 +132,7 @@ impl Settings {
     }
 }
 
+/// Reads all certificates from a PEM file.
 fn certificates(path: &PathBuf) -> Result<Vec<CertificateDer<'static>>, SettingsError> {
     let wrong = |source| SettingsError::Pem { path: path.clone(), source };
     CertificateDer::pem_file_iter(path).map_err(wrong)?.collect::<Result<_, _>>().map_err(wrong)

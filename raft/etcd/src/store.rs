@@ -104,14 +104,16 @@ impl EtcdStore {
             reads,
             request: config.request,
         });
+
+        // Check the prefix's owner, and only then start the background tasks.
         claim(&inner, config.first).await?;
         let cancel = CancellationToken::new();
         let mut tasks = JoinSet::new();
         tasks.spawn(follow::run(Arc::clone(&inner)));
-        let stalls = inner.replica.clone();
-        tasks.spawn(async move { stalls.watch_stalls(config.disk).await });
-        let bounded = inner.replica.clone();
-        tasks.spawn(async move { bounded.bound_files().await });
+        let replica = inner.replica.clone();
+        tasks.spawn(async move { replica.watch_stalls(config.disk).await });
+        let replica = inner.replica.clone();
+        tasks.spawn(async move { replica.bound_files().await });
         tasks.spawn(read::run(Arc::clone(&inner), queue));
         let presence = tokio::spawn(presence::run(Arc::clone(&inner), cancel.clone()));
         Ok(Self { inner, cancel, tasks: Arc::new(Mutex::new(tasks)), presence: Arc::new(Mutex::new(Some(presence))) })
@@ -134,6 +136,7 @@ impl EtcdStore {
     pub async fn remove_member(&self, id: u64) -> Result<(), StoreError> {
         let keys = &self.inner.keys;
         let leader = self.inner.meta.borrow().leader;
+        // Mark the hub as removed and delete its entry. If it is the leader, also delete the leader key.
         let success = vec![put(keys.removed(id), "", 0), delete(keys.hub(id))];
         let request = Write::new(Vec::new(), success);
         self.inner.write(request, self.inner.deadline()).await?;
@@ -156,7 +159,7 @@ impl EtcdStore {
         self.inner.replica.path()
     }
 
-    /// Increases when the catalog file is replaced; existing connections must then be reopened.
+    /// A number that increases when the catalog file is replaced. Existing connections must then be reopened.
     pub fn catalog_generation(&self) -> u64 {
         self.inner.replica.generation()
     }
@@ -220,7 +223,8 @@ impl EtcdStore {
     }
 }
 
-/// Checks who owns the prefix, and claims it for a new fleet.
+/// Checks that the key prefix belongs to this fleet. If the prefix is unused and this is the fleet's `first` hub,
+/// claims it for the fleet.
 async fn claim(inner: &Inner, first: bool) -> Result<(), OpenError> {
     let key = inner.keys.meta("fleet");
     let prefix = inner.keys.prefix().to_owned();
@@ -245,8 +249,8 @@ async fn claim(inner: &Inner, first: bool) -> Result<(), OpenError> {
 }
 
 impl EtcdStore {
-    /// The outcome of a transaction that etcd refused at revision `at`: the first key whose comparison failed, with its
-    /// value then.
+    /// Builds the conflict for a transaction that etcd refused at revision `at`. It names the first key whose
+    /// comparison failed, with the key's value at that revision.
     async fn conflict(&self, txn: &Txn, answer: &TxnResponse, at: i64) -> Result<TxnOutcome, StoreError> {
         let Some(failed) = first_failed(&txn.compares, &answer.op_responses()) else {
             return Err(StoreError::unavailable("etcd refused a transaction although its comparisons are satisfied"));
@@ -288,6 +292,7 @@ impl Store for EtcdStore {
 
     async fn txn(&self, txn: Txn) -> Result<TxnOutcome, StoreError> {
         check_txn(&txn)?;
+        // The random number gives the transaction's audit entries a key of their own.
         let answer = self.inner.write(self.inner.keys.txn(&txn, rand::random()), self.inner.deadline()).await?;
         let at = match answer.header() {
             Some(header) => header.revision(),
@@ -324,6 +329,7 @@ impl Store for EtcdStore {
             if up_to > newest {
                 return Err(StoreError::FutureRevision { asked: up_to, newest });
             }
+            // Raise the stored compaction point unless it is high enough, and retry if another hub has changed it.
             let old = found.kvs().first();
             if old.and_then(|kv| number(kv.value())).is_some_and(|old| old >= up_to.0) {
                 return Ok(());

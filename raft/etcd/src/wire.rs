@@ -53,6 +53,7 @@ pub(crate) struct Write {
 }
 
 impl Write {
+    /// A transaction that runs `ops` if all `compares` hold. Its size in bytes is left at 0.
     pub fn new(compares: Vec<etcd::Compare>, ops: Vec<TxnOp>) -> Self {
         Self { ops: compares.len().max(ops.len()), bytes: 0, txn: etcd::Txn::new().when(compares).and_then(ops) }
     }
@@ -63,18 +64,22 @@ impl Keys {
         Self { prefix: prefix.to_owned(), data: format!("{prefix}data") }
     }
 
+    /// The etcd key under which the store's `key` is kept.
     pub fn data(&self, key: &str) -> Vec<u8> {
         format!("{}{key}", self.data).into()
     }
 
+    /// The etcd key of the fleet's metadata item `name`.
     pub fn meta(&self, name: &str) -> Vec<u8> {
         format!("{}meta/{name}", self.prefix).into()
     }
 
+    /// The etcd key of a live hub's entry.
     pub fn hub(&self, id: u64) -> Vec<u8> {
         self.meta(&format!("hubs/{id}"))
     }
 
+    /// The etcd key that marks a hub as removed from the fleet.
     pub fn removed(&self, id: u64) -> Vec<u8> {
         self.meta(&format!("removed/{id}"))
     }
@@ -125,9 +130,10 @@ impl Keys {
         range(&format!("{}audit/", self.prefix))
     }
 
-    /// Converts `txn` for etcd, storing its audit entries under the unused `number`. If a comparison fails, the
-    /// response has the mod revision of each compared key.
+    /// Converts `txn` to an etcd transaction. `number` must be unique, as it names the key for the audit entries. If a
+    /// comparison fails, the response has the mod revision of each compared key.
     pub fn txn(&self, txn: &Txn, number: u128) -> Write {
+        // Translate the comparisons. On failure, etcd reads each compared key, which shows the one that failed.
         let mut compare = Vec::with_capacity(txn.compares.len());
         let mut failure = Vec::with_capacity(txn.compares.len());
         for condition in &txn.compares {
@@ -137,13 +143,15 @@ impl Keys {
                 Compare::UnchangedSince { revision, .. } => {
                     compare.push(unchanged(key.clone(), *revision));
                     if revision.0 == 0 {
-                        // etcd gives a missing key the mod revision 0.
+                        // etcd gives a missing key the mod revision 0, so require separately that the key exists.
                         compare.push(present(key.clone()));
                     }
                 }
             }
             failure.push(keys_only(key));
         }
+
+        // Translate the writes, and add one for the audit entries.
         let mut success: Vec<_> = txn.ops.iter().map(|op| self.op(op)).collect();
         let size = |op: &Op| match op {
             Op::Put { key, value } => self.data.len() + key.len() + value.len(),
@@ -172,11 +180,13 @@ impl Keys {
     }
 }
 
+/// The range of all keys that begin with `prefix`.
 fn range(prefix: &str) -> KeyRange {
     // Every prefix begins with '/', so its key range always has an upper bound.
     KeyRange { start: prefix.to_owned().into(), end: prefix_end(prefix).unwrap_or_default() }
 }
 
+/// An operation that reads a key's revisions without its value.
 fn keys_only(key: Vec<u8>) -> TxnOp {
     TxnOp::get(key, Some(GetOptions::new().with_keys_only()))
 }
@@ -186,6 +196,7 @@ pub(crate) fn absent(key: Vec<u8>) -> etcd::Compare {
     etcd::Compare::create_revision(key, CompareOp::Equal, 0)
 }
 
+/// A comparison that holds if the key exists.
 fn present(key: Vec<u8>) -> etcd::Compare {
     etcd::Compare::create_revision(key, CompareOp::Greater, 0)
 }
@@ -206,11 +217,12 @@ pub(crate) fn delete(key: Vec<u8>) -> TxnOp {
 
 /// Finds the first failed comparison from the responses of a refused transaction.
 pub(crate) fn first_failed<'a>(compares: &'a [Compare], responses: &[TxnOpResponse]) -> Option<&'a Compare> {
-    let written = |response: &TxnOpResponse| match response {
+    let mod_revision = |response: &TxnOpResponse| match response {
         TxnOpResponse::Get(range) => range.kvs().first().map(|kv| revision(kv.mod_revision())),
         _ => None,
     };
-    compares.iter().zip(responses).find(|(compare, response)| !compare.holds(written(response))).map(|(first, _)| first)
+    let failed = compares.iter().zip(responses).find(|(compare, response)| !compare.holds(mod_revision(response)));
+    failed.map(|(compare, _)| compare)
 }
 
 /// Encodes a transaction's audit entries in the Raft log's format.
@@ -224,7 +236,7 @@ pub(crate) fn decode_audit(bytes: &[u8]) -> Result<Vec<audit::Entry>, StoreError
     fluvial_proto::v1::Txn::decode(bytes).map(|txn| Txn::from(txn).audit).map_err(damaged)
 }
 
-/// Converts a value to the model's type, under `key`.
+/// Converts an etcd entry to the store's `KeyValue`. `key` is its key without the fleet's prefix.
 pub(crate) fn key_value(key: &str, kv: &etcd::KeyValue) -> KeyValue {
     KeyValue {
         key: key.to_owned(),
@@ -239,6 +251,7 @@ pub(crate) fn revision(number: i64) -> Revision {
     Revision(u64::try_from(number).unwrap_or(0))
 }
 
+/// Converts a revision to the signed number that etcd uses.
 pub(crate) fn signed(revision: Revision) -> i64 {
     i64::try_from(revision.0).unwrap_or(i64::MAX)
 }

@@ -12,8 +12,9 @@ use std::marker::PhantomData;
 
 /// Bits after the leading one that select a bucket within a power of two.
 const FINE_BITS: u32 = 2;
+/// The number of buckets for each power of two.
 const FINE: usize = 1 << FINE_BITS;
-/// One bucket per value below `FINE`, then `FINE` buckets per power of two.
+/// The number of buckets: one for each value below `FINE`, then `FINE` for each power of two.
 const BUCKETS: usize = FINE + (u64::BITS - FINE_BITS) as usize * FINE;
 
 /// A log-scale histogram. `T` is the upstream crate's per-period metadata.
@@ -127,7 +128,7 @@ impl fmt::Display for PercentileStats {
     }
 }
 
-/// Several histograms by name; shown as lines of figures.
+/// Several named histograms, each of which is displayed as one line of figures.
 #[derive(Debug, Clone, Default)]
 pub struct AsciiChart {
     lines: Vec<(String, PercentileStats)>,

@@ -54,7 +54,8 @@ pub fn head(db: &Connection) -> rusqlite::Result<Head> {
     Ok(last.unwrap_or(Head::START))
 }
 
-/// Appends the `entries` of `revision`, and periodically prunes the oldest records.
+/// Appends the `entries` of `revision` to the audit log. After every `PRUNE_INTERVAL` records it prunes the oldest
+/// ones, and appends a checkpoint that records the last pruned hash.
 pub fn append(db: &Connection, revision: u64, entries: Vec<Entry>) -> rusqlite::Result<()> {
     if entries.is_empty() {
         return Ok(());
@@ -102,7 +103,8 @@ fn insert(db: &Connection, record: &Record) -> rusqlite::Result<Head> {
     Ok(record.head())
 }
 
-/// Prunes up to twice [`PRUNE_INTERVAL`] records that exceed the age or count limit. Returns the last one pruned.
+/// Deletes the oldest audit records that exceed the age or count limit, at most twice [`PRUNE_INTERVAL`] of them.
+/// Returns the sequence number and hash of the last one deleted, if any.
 fn prune(db: &Connection, newest: u64, now: Timestamp) -> rusqlite::Result<Option<Head>> {
     let last_over_limit = newest.saturating_sub(MAX_RECORDS);
     let oldest_kept = now.checked_sub(SignedDuration::from_secs(MAX_AGE_SECONDS)).unwrap_or(Timestamp::MIN);
@@ -116,8 +118,9 @@ fn prune(db: &Connection, newest: u64, now: Timestamp) -> rusqlite::Result<Optio
             let time: String = row.get(1)?;
             let sequence = unsigned(sequence);
             let is_old = time.parse::<Timestamp>().is_ok_and(|time| time < oldest_kept);
+            let has_expired = is_old || sequence <= last_over_limit;
             // Always keep the newest record, from which the chain continues.
-            if sequence == newest || !(is_old || sequence <= last_over_limit) {
+            if sequence == newest || !has_expired {
                 break;
             }
             last_pruned = Some(Head { sequence, hash: hash(row, 2)? });
@@ -134,7 +137,8 @@ pub fn delete_up_to(db: &Connection, sequence: u64) -> rusqlite::Result<()> {
     db.prepare_cached("DELETE FROM fv_row_audit WHERE sequence <= ?1")?.execute([signed(sequence)]).map(drop)
 }
 
-/// The checkpoint for deleting the records up to `sequence`. It has the time of the newest record.
+/// Builds the checkpoint entry that must be appended when the records up to `sequence` are deleted. It has that
+/// record's hash, and the time of the newest record.
 pub fn checkpoint_for(db: &Connection, sequence: u64) -> rusqlite::Result<Entry> {
     let sql = "SELECT hash, (SELECT time FROM fv_row_audit ORDER BY sequence DESC LIMIT 1)
                FROM fv_row_audit WHERE sequence = ?1";

@@ -36,6 +36,7 @@ const READERS: usize = 8;
 const SMALLEST_RANGE: usize = 16_384;
 const PAGES_PER_READ: usize = 64;
 
+/// The path of the file that holds the checksum from the catalog's last checkpoint.
 fn sum_path(catalog: &Path) -> PathBuf {
     catalog.with_extension("db-sum")
 }
@@ -44,7 +45,9 @@ fn sum_path(catalog: &Path) -> PathBuf {
 pub struct PageSums(Vec<[u8; 4]>);
 
 impl PageSums {
-    /// Checks a catalog that is not open against its last checkpoint. If it matches, its WAL is deleted.
+    /// Checks a catalog that is not open against the checksum from its last checkpoint.
+    ///
+    /// If it matches, deletes its WAL and returns the pages' checksums. Returns `None` on a mismatch or any I/O error.
     pub fn recover(catalog: &Path) -> Option<Self> {
         let saved = std::fs::read(sum_path(catalog)).ok()?;
         let sums = File::open(catalog).and_then(|file| Self::measure(&file)).ok()?;
@@ -60,12 +63,14 @@ impl PageSums {
     /// Computes the checksums of all pages of `file`. A large file is read by several threads.
     fn measure(file: &File) -> io::Result<Self> {
         let mut sums = vec![[0; 4]; page_count(file)?];
-        let range = sums.len().div_ceil(READERS).max(SMALLEST_RANGE);
-        let mut ranges = sums.chunks_mut(range).enumerate();
+        let pages_per_reader = sums.len().div_ceil(READERS).max(SMALLEST_RANGE);
+        let mut ranges = sums.chunks_mut(pages_per_reader).enumerate();
+        // This thread reads the first range itself, so a small file needs no other thread.
         let first = ranges.next();
         std::thread::scope(|scope| {
-            let readers: Vec<_> =
-                ranges.map(|(number, part)| scope.spawn(move || read_sums(file, number * range, part))).collect();
+            let readers: Vec<_> = ranges
+                .map(|(number, part)| scope.spawn(move || read_sums(file, number * pages_per_reader, part)))
+                .collect();
             first.map_or(Ok(()), |(_, part)| read_sums(file, 0, part))?;
             readers.into_iter().try_for_each(|reader| {
                 reader.join().unwrap_or_else(|_| Err(io::Error::other("a reader of the catalog panicked")))
@@ -74,12 +79,14 @@ impl PageSums {
         Ok(Self(sums))
     }
 
-    /// Reads the new pages of `file`, and those that the first `frames` frames of `wal` have replaced.
+    /// Updates the checksums after a checkpoint. Only two kinds of page are read: those by which `file` has grown, and
+    /// those that the first `frames` frames of `wal` have replaced.
     fn update(&mut self, file: &File, wal: &File, frames: u64) -> io::Result<()> {
         let count = page_count(file)?;
         let old_count = self.0.len().min(count);
         self.0.resize(count, [0; 4]);
         read_sums(file, old_count, &mut self.0[old_count..])?;
+        // Each frame begins with the number of its page, which counts from 1.
         let mut replaced = BTreeSet::new();
         for frame in 0..frames {
             let mut number = [0; 4];
@@ -89,7 +96,8 @@ impl PageSums {
         replaced.range(..old_count).try_for_each(|&page| read_sums(file, page, &mut self.0[page..=page]))
     }
 
-    /// The saved form. Its length is fixed, so it can be overwritten in place, even on a full disk.
+    /// The text that is saved: the page count and a checksum over all pages' checksums. Its length is fixed, so it can
+    /// be overwritten in place, even on a full disk.
     fn summary(&self) -> String {
         format!("{:016x} {:08x}\n", self.0.len(), crc32c::crc32c(self.0.as_flattened()))
     }
@@ -112,11 +120,12 @@ fn read_sums(file: &File, first: usize, sums: &mut [[u8; 4]]) -> io::Result<()> 
     Ok(())
 }
 
+/// The size of the catalog's WAL; 0 if there is none.
 fn wal_bytes(catalog: &Path) -> u64 {
     wal_of(catalog).metadata().map_or(0, |wal| wal.len())
 }
 
-/// Makes all checkpoints of an open catalog.
+/// Runs the checkpoints of an open catalog, in place of SQLite's automatic ones.
 pub struct Checkpoints {
     path: PathBuf,
     /// The main file. It stays open, because closing it would release SQLite's lock on the file.
@@ -177,7 +186,8 @@ impl Checkpoints {
         self.due_above = if is_done { self.wal_limit } else { bytes + self.wal_limit };
     }
 
-    /// Makes a checkpoint and saves the checksum. Returns whether SQLite will now reuse the WAL from its beginning.
+    /// Makes a checkpoint, waiting up to `wait` for readers, and saves the checksum. With `truncates`, the WAL is also
+    /// emptied. Returns whether SQLite will now reuse the WAL from its beginning.
     fn run(&mut self, db: &Connection, wait: Duration, truncates: bool) -> io::Result<bool> {
         let checkpoint = |sql: &str| -> rusqlite::Result<(bool, i64, i64)> {
             db.busy_timeout(wait)?;
@@ -186,6 +196,7 @@ impl Checkpoints {
             outcome
         };
         let (is_busy, frames, copied) = checkpoint("PRAGMA wal_checkpoint(RESTART)").map_err(io::Error::other)?;
+        // The checksum is saved only if the whole WAL was copied, because only then is the main file consistent.
         if frames < 0 || copied != frames {
             return Ok(false);
         }
@@ -197,7 +208,7 @@ impl Checkpoints {
         Ok(!is_busy)
     }
 
-    /// Makes the last checkpoint. Returns whether the catalog can be reused.
+    /// Makes the last checkpoint. Returns whether the catalog can be reused; if it cannot, its checksum is deleted.
     pub fn close(&mut self, db: &Connection) -> bool {
         self.is_closed = self.run(db, BUSY, true).is_ok() && wal_bytes(&self.path) == 0;
         let is_reusable = self.is_closed;
@@ -205,8 +216,10 @@ impl Checkpoints {
         is_reusable
     }
 
-    /// Prevents the reuse of a catalog that was not closed. A write may have failed, and this process may start the
-    /// node again while old readers still use the WAL.
+    /// Deletes the saved checksum unless the catalog was closed cleanly, so that the next start rebuilds the catalog.
+    ///
+    /// Reuse would be unsafe: a write may have failed, and this process may start the node again while old readers
+    /// still use the WAL.
     pub fn abandon(&mut self) {
         if !std::mem::replace(&mut self.is_closed, true) {
             // This fails only on a broken disk, which ends the process.

@@ -41,7 +41,7 @@ use crate::vacuum;
 /// Maximum entries and bytes per transaction: enough to amortise the commit while keeping latency low.
 const BATCH_ENTRIES: usize = 512;
 const BATCH_BYTES: usize = 4 << 20;
-/// The most pages that one transaction gives back to the file system: 2 MiB.
+/// The most pages that one transaction returns to the file system: 2 MiB.
 const SHRINK_PAGES: u32 = 512;
 
 /// The catalog cannot be opened.
@@ -80,17 +80,19 @@ pub struct Catalog {
     tidied_at: u64,
 }
 
-/// Each generation has its own file name, so that write-ahead logs cannot be mixed up.
+/// The name of the catalog's file. Each generation has its own name, so that write-ahead logs cannot be mixed up.
 pub fn file_name(generation: u64) -> String {
     format!("catalog-{generation}.db")
 }
 
+/// The generation in a catalog's file name; `None` for other files.
 fn generation_of(name: &str) -> Option<u64> {
     name.strip_prefix("catalog-")?.strip_suffix(".db")?.parse().ok()
 }
 
 impl Catalog {
-    /// Opens the newest catalog in `dir`, if it is unchanged since its last checkpoint or a clean close.
+    /// Opens the newest catalog in `dir`, if it is unchanged since its last checkpoint or a clean close. Returns `None`
+    /// if there is no such catalog, so that one must be rebuilt.
     pub fn reuse(dir: &Path, projection: Projection, space: &Space) -> Result<Option<Self>, MachineError> {
         let Some(generation) = generations(dir)?.into_iter().max() else { return Ok(None) };
         let path = dir.join(file_name(generation));
@@ -107,8 +109,8 @@ impl Catalog {
         Self::open(dir, projection, generation, sums, space).map(Some)
     }
 
-    /// Replaces the catalogs in `dir` with an empty one, to be rebuilt from the snapshot and log. `can_be_made_again`
-    /// says whether those are complete.
+    /// Replaces the catalogs in `dir` with an empty one, to be rebuilt from the snapshot and log. Fails without a
+    /// change if those are incomplete (`can_be_made_again` is false).
     pub fn create(
         dir: &Path,
         projection: Projection,
@@ -148,7 +150,7 @@ impl Catalog {
     ) -> Result<Self, MachineError> {
         let path = dir.join(file_name(generation));
         let open_error = |source| MachineError::Open { path: path.clone(), source };
-        // A conversion rewrites the file, which makes the known checksums obsolete.
+        // Converting an old file to incremental vacuuming rewrites it, which makes the known checksums obsolete.
         let sums = if vacuum::convert(&path) { None } else { sums };
         let db = schema::open_without_checkpoints(&path, projection).map_err(open_error)?;
         let at = Position::decode(read_state(&db).map_err(open_error)?)?;
@@ -160,8 +162,8 @@ impl Catalog {
         Ok(Self { db, path, generation, projection, at, closed: false, checkpoints, space, tidied_at: 0 })
     }
 
-    /// Closes the catalog cleanly so that it can be reused, also by an earlier release. If a reader is still active, it
-    /// is rebuilt at the next start.
+    /// Makes the last checkpoint and writes the shutdown checksum, so that the catalog can be reused, even by an
+    /// earlier release. If a reader is still active, the catalog is rebuilt at the next start.
     pub fn write_checksum(&mut self) {
         if !self.checkpoints.close(&self.db) {
             tracing::info!("the catalog was not closed cleanly: it will be rebuilt");
@@ -178,14 +180,16 @@ impl Catalog {
         self.checkpoints.after_commit(&self.db);
     }
 
-    /// Gives some unused space back to the file system. Returns whether there may be more.
+    /// Returns some of the catalog's unused space to the file system. Returns whether it shrank, in which case another
+    /// call may free more.
     pub fn tidy(&mut self, health: &Health) -> bool {
         if self.closed || health.failure().is_some() {
             return false;
         }
         let Some(volume) = self.space.volume() else { return false };
         let _working = health.machine.begin();
-        // While there is room, a few free pages are kept for the next writes.
+        // Some free pages are kept for the next writes: an eighth of the catalog but at least 2 MiB, or 128 KiB if the
+        // disk is nearly full.
         let spare_bytes = if volume.room().is_low() { 128 << 10 } else { (volume.catalog / 8).max(2 << 20) };
         // Shrinking moves pages through the write-ahead log. So skip it while readers keep that log above its limit.
         let has_shrunk = !self.checkpoints.is_overdue()
@@ -194,6 +198,9 @@ impl Catalog {
         if has_shrunk {
             self.after_commit();
         }
+
+        // Empty the write-ahead log after shrinking, or if it takes extra space and nothing was written since the last
+        // call.
         let is_idle = std::mem::replace(&mut self.tidied_at, self.at.revision) == self.at.revision;
         if has_shrunk || (is_idle && (self.checkpoints.is_overdue() || volume.catalog_files > volume.catalog)) {
             self.checkpoints.empty_wal(&self.db);
@@ -215,7 +222,8 @@ impl Catalog {
         Ok(())
     }
 
-    /// Applies `entries` atomically, and returns their results and events.
+    /// Applies `entries` atomically, and returns their results and events. Debug builds also report a digest of each
+    /// result to a running simulation, which compares the replicas.
     pub fn apply(&mut self, entries: &[Entry]) -> rusqlite::Result<(Vec<Applied>, Vec<Arc<Event>>)> {
         // Work on a copy of the position, so that a failed transaction leaves it unchanged.
         let mut at = self.at.clone();
@@ -230,6 +238,8 @@ impl Catalog {
             let early = Position { applied: Some(last.log_id), ..at.clone() };
             write_state(&self.db, &early.encode())?;
         }
+
+        // Apply all entries and store the new position in one transaction.
         let txn = self.db.transaction()?;
         for entry in entries {
             let _events_before = events.len();
@@ -335,6 +345,8 @@ fn apply_txn(
             return Ok(Applied::Txn(TxnOutcome::Conflict { key: compare.key().to_owned(), current }));
         }
     }
+
+    // All comparisons hold, so apply the writes at the next revision.
     let audit = txn.audit;
     let revision = Revision(position.revision + 1);
     let mut changes = Vec::with_capacity(txn.ops.len());
@@ -408,7 +420,10 @@ pub fn record(db: &Connection, projection: Projection, event: &Event) -> rusqlit
     Ok(())
 }
 
-/// Blocks until the current batch is applied, and refuses further ones. The catalog is reusable if `whole` is true.
+/// Waits for the current batch to be applied, and makes the catalog refuse further ones.
+///
+/// If `whole` says that the catalog is intact, its checksum is written so that the next start can reuse it. Otherwise
+/// the next start rebuilds it.
 pub fn close(catalog: &Mutex<Catalog>, whole: bool) {
     let mut catalog = lock(catalog);
     if !std::mem::replace(&mut catalog.closed, true) && whole {
@@ -430,7 +445,7 @@ pub fn lock(catalog: &Mutex<Catalog>) -> MutexGuard<'_, Catalog> {
 }
 
 impl StateMachine {
-    /// The state machine over `catalog`, and what it publishes to readers.
+    /// Creates the state machine for `catalog`, and the shared state through which it publishes changes to readers.
     pub fn over(catalog: Catalog, snapshots: Arc<Snapshots>, health: Arc<Health>) -> (Self, Arc<Shared>) {
         let at = &catalog.at;
         let shared = Shared::new(&catalog.path, catalog.generation, Revision(at.revision), at.entries(), health);
@@ -459,6 +474,8 @@ impl StateMachine {
         let generation = catalog.generation + 1;
         // Save the snapshot first, so that after a crash the next start finds and installs it.
         snapshots.keep(meta, &mut snapshot)?;
+
+        // Copy the snapshot into the next generation's file, open that, and check that it has the announced state.
         let mut file = tempfile::Builder::new().prefix("incoming-").tempfile_in(&dir)?;
         copy_checked(&snapshot, file.as_file_mut())?;
         file.as_file().sync_all()?;
@@ -471,6 +488,8 @@ impl StateMachine {
                 new.at.applied, meta.last_log_id
             )));
         }
+
+        // Switch to the new catalog and tell the readers. A simulation can inject the bug of not telling them.
         *catalog = new;
         seen!(Installed { at: catalog.at.applied.map(Into::into), revision: catalog.at.revision });
         if known_bug!(InstallUnannounced) {
@@ -495,6 +514,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         Strm: Stream<Item = Result<EntryResponder<TypeConfig>, io::Error>> + Unpin + OptionalSend,
     {
         loop {
+            // Collect a batch of entries.
             let mut entries = Vec::new();
             let mut responders = Vec::new();
             let mut bytes = 0;
@@ -508,6 +528,8 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             if entries.is_empty() {
                 return Ok(());
             }
+
+            // Apply the batch on a blocking thread, and then send each entry's result to its proposer.
             let catalog = Arc::clone(&self.catalog);
             let shared = Arc::clone(&self.shared);
             let results = blocking(move || {
@@ -535,6 +557,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         }
     }
 
+    /// Returns a builder if a snapshot is forced, or if one is due and fits on the disk. `None` postpones the snapshot.
     async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<SnapshotBuilder> {
         let (path, entries, bytes) = {
             let catalog = lock(&self.catalog);

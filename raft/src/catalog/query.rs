@@ -29,6 +29,7 @@ pub fn failed(error: rusqlite::Error) -> StoreError {
     }
 }
 
+/// Decodes a key, which the catalog stores as bytes, as UTF-8.
 fn text(key: Vec<u8>) -> rusqlite::Result<String> {
     String::from_utf8(key)
         .map_err(|error| rusqlite::Error::FromSqlConversionFailure(0, rusqlite::types::Type::Blob, Box::new(error)))
@@ -51,14 +52,16 @@ pub fn get(db: &Connection, key: &str) -> rusqlite::Result<Option<KeyValue>> {
         .optional()
 }
 
-/// Like [`get`], for callers outside a transaction.
+/// Reads the current value of `key` like [`get`], but converts a failure to a `StoreError`.
 pub fn get_now(db: &Connection, key: &str) -> Result<Option<KeyValue>, StoreError> {
     get(db, key).map_err(failed)
 }
 
-/// One page of the keys under `prefix`, at `revision` or now.
+/// Lists one page of the keys under the request's prefix, at the requested revision or else the current one.
 pub fn list(db: &mut Connection, request: &ListRequest) -> Result<Listing, StoreError> {
     let ListRequest { ref prefix, ref after, limit, revision, counts_remaining, .. } = *request;
+
+    // The revision must lie within the kept history.
     let txn = db.transaction().map_err(failed)?;
     let state = read_state(&txn).map_err(failed)?;
     let at = revision.map_or(state.revision, |revision| revision.0);
@@ -70,7 +73,8 @@ pub fn list(db: &mut Connection, request: &ListRequest) -> Result<Listing, Store
     }
     let since = if at == state.revision { Since::Nothing } else { changes_since(&txn, at).map_err(failed)? };
     let limit = limit.unwrap_or(usize::MAX >> 1);
-    // The lower end is exclusive after a key and inclusive at the prefix.
+
+    // Read the page. It starts just after the key `after`, or else at the prefix itself.
     let after = after.as_ref().filter(|after| *after >= prefix);
     let lower = after.unwrap_or(prefix);
     let upper = prefix_end(prefix);
@@ -79,6 +83,8 @@ pub fn list(db: &mut Connection, request: &ListRequest) -> Result<Listing, Store
     let max_bytes = request.max_bytes.unwrap_or(usize::MAX);
     let sql = rows_sql(since, lower_operator, upper_condition);
     let (rows, more) = read_rows(&txn, &sql, lower, upper.as_deref(), at, limit, max_bytes).map_err(failed)?;
+
+    // If asked, count the keys that follow the page. An empty page that has more after it reports 1.
     let remaining = match rows.last() {
         _ if !counts_remaining => None,
         Some(last) if more => {
@@ -105,7 +111,8 @@ fn changes_since(db: &Connection, at: u64) -> rusqlite::Result<Since> {
     Ok(if unsigned(found) < FEW_CHANGES { Since::Little } else { Since::TooMany })
 }
 
-/// Keys in `?1..?2` as they were at revision `?3`, at most `?4`, in order.
+/// Builds the SQL that selects, in order, at most `?4` keys between `?1` and `?2`, with their values as of revision
+/// `?3`.
 fn rows_sql(since: Since, lower_operator: &str, upper_condition: &str) -> String {
     if since == Since::Nothing {
         return format!(
@@ -130,7 +137,8 @@ fn rows_sql(since: Since, lower_operator: &str, upper_condition: &str) -> String
     )
 }
 
-/// Returns a page, and whether more rows follow it.
+/// Runs a query from `rows_sql` for the keys from `lower` to `upper` at revision `at`. Returns a page that ends once it
+/// has `limit` rows or `max_bytes` bytes, and whether more rows follow.
 fn read_rows(
     db: &Connection,
     sql: &str,
@@ -187,8 +195,8 @@ pub fn oldest(db: &Connection) -> Result<Revision, StoreError> {
     read_state(db).map(|state| Revision(state.compacted)).map_err(failed)
 }
 
-/// Returns whole revisions of events under `prefix` after `after`, oldest first, and the revision they are complete up
-/// to.
+/// Returns a page of the events under `prefix` that follow the revision `after`, oldest first, and the revision up to
+/// which the page is complete. A revision is never split.
 ///
 /// Ten thousand watchers of a few keys each may fall behind at once, so small results are looked up by key instead of
 /// scanning the history.
@@ -212,6 +220,8 @@ pub fn events(db: &mut Connection, prefix: &str, after: Revision) -> Result<(Vec
             changes
         }
     };
+
+    // Load the events, and stop at the end of a revision once the page is large enough.
     let mut events: Vec<Arc<Event>> = Vec::new();
     let mut bytes = 0;
     for (revision, key) in changes.into_iter().filter(|(revision, key)| *revision <= upto && key.starts_with(prefix)) {
@@ -225,13 +235,14 @@ pub fn events(db: &mut Connection, prefix: &str, after: Revision) -> Result<(Vec
     Ok((events, upto))
 }
 
-/// About how much memory an event takes.
+/// Estimates the bytes of memory that an event takes: its keys and values, plus a fixed overhead.
 pub fn event_bytes(event: &Event) -> usize {
     let value = |kv: &Option<KeyValue>| kv.as_ref().map_or(0, |kv| kv.key.len() + kv.value.len());
     128 + event.key.len() + value(&event.value) + value(&event.previous)
 }
 
-/// All changes under `prefix` after `after`, if the history has few of these keys.
+/// The revision and key of each change under `prefix` after `after`, looked up by key. `None` if the history has a full
+/// page of rows under the prefix, or the prefix has no upper bound.
 fn changes_if_few(db: &Connection, prefix: &str, after: Revision) -> rusqlite::Result<Option<Vec<(Revision, String)>>> {
     let Some(end) = prefix_end(prefix) else { return Ok(None) };
     let max = i64::try_from(HISTORY_PAGE).unwrap_or(i64::MAX);
@@ -246,7 +257,7 @@ fn changes_if_few(db: &Connection, prefix: &str, after: Revision) -> rusqlite::R
     read_changes(db, sql, params![prefix.as_bytes(), end, signed(after.0)]).map(Some)
 }
 
-/// The revisions and keys of changes, without their values.
+/// Runs `sql`, a query of the history with the parameters `bounds`, and returns the revision and key of each change.
 fn read_changes(db: &Connection, sql: &str, bounds: &[&dyn ToSql]) -> rusqlite::Result<Vec<(Revision, String)>> {
     db.prepare_cached(sql)?
         .query_map(bounds, |row| Ok((Revision(unsigned(row.get(0)?)), text(row.get(1)?)?)))?

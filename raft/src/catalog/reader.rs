@@ -21,6 +21,7 @@ impl CatalogReader {
     /// Opens a reader whose reads all see the catalog as it is at the time of this call.
     pub fn open_snapshot(path: &Path) -> rusqlite::Result<Self> {
         let reader = Self::open(path)?;
+        // SQLite fixes a transaction's view at its first read, so read something now.
         reader.0.execute_batch("BEGIN; SELECT count(*) FROM sqlite_schema")?;
         Ok(reader)
     }

@@ -12,9 +12,10 @@ use crate::database::{signed, unsigned};
 use crate::sizes::Sizes;
 use crate::space::Space;
 
-/// The most that one transaction removes, which keeps it short.
+/// The most bytes that one transaction removes, so that it stays short.
 const STEP_BYTES: u64 = 16 << 20;
-/// While writes are refused, old revisions are kept only for about as long as it takes to list the catalog.
+/// While writes are refused for lack of space, old revisions are kept only this long, plus the time that listing the
+/// catalog takes at `LISTED_BYTES_PER_SECOND`.
 const SHORTEST_HISTORY: Duration = Duration::from_secs(3);
 const LISTED_BYTES_PER_SECOND: u64 = 10 << 20;
 
@@ -29,12 +30,13 @@ const AUDIT_SIZES: &str = r#"
         "user" || "groups" || address || verb || api_group || resource || namespace || name || message)
     FROM fv_row_audit WHERE sequence > ?1 ORDER BY sequence LIMIT 20000"#;
 
-/// What is known about the rows of one catalog.
+/// The measured sizes of one catalog's history and audit records.
 #[derive(Default)]
 pub struct Retention {
     history: Sizes,
     audit: Sizes,
-    /// While writes are refused, this holds a revision and the time at which it was the newest, to tell how old it is.
+    /// A revision, and the time at which it was the newest. Set while writes are refused for lack of space, so that the
+    /// history up to it can be removed once it is old enough.
     ageing: Option<(u64, Instant)>,
 }
 
@@ -57,17 +59,21 @@ fn excess(sizes: &Sizes, limit: Option<u64>) -> u64 {
 impl Retention {
     /// The revision up to which the history should be compacted now, if any.
     pub fn history_cut(&mut self, db: &Connection, space: &Space) -> rusqlite::Result<Option<u64>> {
+        // Bring the measurements up to date, and find by how much the history exceeds the smallest hub's limit.
         let state = read_state(db)?;
         self.history.remove_up_to(state.compacted);
         measure(db, HISTORY_SIZES, &mut self.history)?;
         let rooms = space.rooms();
         let mut bytes = excess(&self.history, rooms.iter().map(|(_, room)| room.history_limit).min());
-        // A deleted object stays in the history, so its space becomes free only when the history is compacted.
+        // A deleted object stays in the history, so its space becomes free only when the history is compacted. While a
+        // disk is full, also remove every revision that is too old for a running listing to need.
         if rooms.iter().any(|(_, room)| room.refuses_writes()) {
             self.ageing.get_or_insert_with(|| (state.revision, Instant::now()));
         }
-        let listing = Duration::from_secs(space.volume().map_or(0, |volume| volume.catalog / LISTED_BYTES_PER_SECOND));
-        if let Some((revision, _)) = self.ageing.filter(|(_, since)| since.elapsed() > SHORTEST_HISTORY + listing) {
+        let listing_time =
+            Duration::from_secs(space.volume().map_or(0, |volume| volume.catalog / LISTED_BYTES_PER_SECOND));
+        if let Some((revision, _)) = self.ageing.filter(|(_, since)| since.elapsed() > SHORTEST_HISTORY + listing_time)
+        {
             let aged = self.history.total() - self.history.bytes_from(revision + 1);
             bytes = bytes.max(aged);
             if aged == 0 {

@@ -31,7 +31,8 @@ pub fn open(path: &Path, projection: Projection) -> rusqlite::Result<Connection>
     Ok(db)
 }
 
-/// Like [`open`], for a caller that makes all checkpoints itself.
+/// Opens the catalog for writing like [`open`], but with SQLite's automatic checkpoints turned off. The caller must
+/// make all checkpoints itself.
 pub fn open_without_checkpoints(path: &Path, projection: Projection) -> rusqlite::Result<Connection> {
     let mut db = vacuum::open(path, BUSY)?;
     // No sync is needed: a catalog that does not match its checksum is rebuilt from the log.
@@ -40,6 +41,8 @@ pub fn open_without_checkpoints(path: &Path, projection: Projection) -> rusqlite
     // A 16 MiB page cache holds the upper B-tree levels of a catalog with a million objects.
     db.pragma_update(None, "cache_size", -16_384)?;
     db.set_prepared_statement_cache_capacity(128);
+
+    // Create the tables and the state row if they are missing.
     db.execute_batch(
         "CREATE TABLE IF NOT EXISTS fv_state (
            one INTEGER PRIMARY KEY CHECK (one = 1),
@@ -69,6 +72,8 @@ pub fn open_without_checkpoints(path: &Path, projection: Projection) -> rusqlite
         "INSERT OR IGNORE INTO fv_state (one, format, revision, compacted, projection) VALUES (1, ?1, 0, 0, '')",
         [FORMAT],
     )?;
+
+    // Refuse an unknown format, and bring the projected tables, indexes and views up to date.
     let format: i64 = db.query_row("SELECT format FROM fv_state", [], |row| row.get(0))?;
     if format != FORMAT {
         return Err(rusqlite::Error::ToSqlConversionFailure(
@@ -105,10 +110,12 @@ fn projected(tables: &[Table]) -> impl Iterator<Item = &Table> {
     tables.iter().filter(|table| table.stored && table.name != AUDIT_TABLE)
 }
 
+/// Quotes a name as an SQL identifier.
 fn quoted(name: &str) -> String {
     format!("\"{}\"", name.replace('"', "\"\""))
 }
 
+/// The quoted name of the table that stores the rows behind the view `name`.
 fn row_table(name: &str) -> String {
     quoted(&format!("fv_row_{name}"))
 }
@@ -121,6 +128,7 @@ fn table_sql(table: &Table) -> String {
 
 /// Recreates the indexes and views that differ from their definitions in `tables`.
 fn create_indexes_and_views(db: &Connection, tables: &[Table]) -> rusqlite::Result<()> {
+    // Collect the statements that define the wanted views and indexes.
     let mut wanted = BTreeSet::new();
     for table in tables.iter().filter(|table| table.stored) {
         wanted.insert(format!("CREATE VIEW {} AS {}", quoted(table.name), table.view_of(&row_table(table.name))));
@@ -132,6 +140,8 @@ fn create_indexes_and_views(db: &Connection, tables: &[Table]) -> rusqlite::Resu
             wanted.insert(format!("CREATE INDEX {name} ON {} ({})", row_table(table.name), columns.join(", ")));
         }
     }
+
+    // Drop those that exist but are not wanted, and then create the missing ones.
     let existing: Vec<(String, String, String)> = db
         .prepare(
             "SELECT type, name, sql FROM sqlite_schema
@@ -222,7 +232,8 @@ pub fn replace_rows(
     let RowChanges { removed, added } = (projection.changes)(key, old, new);
     for row in &removed {
         if !delete_row(db, projection.tables, key, row)? {
-            // The old row was not found: another build with the same fingerprint computed different values for it.
+            // The old row was not found, because another build with the same fingerprint computed different values for
+            // it. So delete all of the key's rows and insert them anew.
             for table in projected(projection.tables) {
                 db.execute(&format!("DELETE FROM {} WHERE fv_key = ?1", row_table(table.name)), [key.as_bytes()])?;
             }
@@ -245,6 +256,7 @@ pub struct StateRow {
     pub membership: Option<Vec<u8>>,
 }
 
+/// Reads the catalog's single state row. Returns the default if there is none.
 pub fn read_state(db: &Connection) -> rusqlite::Result<StateRow> {
     db.prepare_cached("SELECT revision, compacted, applied, membership FROM fv_state")?
         .query_row([], |row| {

@@ -1,4 +1,4 @@
-//! ② The catalog's clean-shutdown checksum (its seal). The file index has one too.
+//! ② The checksum that is written when the catalog is closed cleanly (its "seal"). The file index has one too.
 //!
 //! SQLite has no page checksums, so a catalog is reused only if it was closed cleanly and still matches its seal.
 //! Otherwise it is rebuilt from the snapshot and log, which are checksummed and contain all its data.
@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 
 use fluvial_checksums::Checksum;
 
+/// The path of the file that holds a catalog's shutdown checksum.
 fn path_of(catalog: &Path) -> PathBuf {
     catalog.with_extension("seal")
 }
@@ -24,7 +25,8 @@ pub fn write_checksum(catalog: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Returns whether the catalog matches its seal, and removes the seal.
+/// Returns whether the catalog was closed cleanly and still matches its shutdown checksum. Call this before opening the
+/// catalog. It deletes the checksum file, which the next write would make obsolete.
 pub fn open(catalog: &Path) -> io::Result<bool> {
     let path = path_of(catalog);
     let text = match std::fs::read(&path) {
@@ -33,11 +35,11 @@ pub fn open(catalog: &Path) -> io::Result<bool> {
         Err(error) => return Err(error),
     };
     std::fs::remove_file(&path)?;
-    let log = catalog.with_extension("db-wal");
-    let closed = !log.exists() || log.metadata()?.len() == 0;
+    let wal = catalog.with_extension("db-wal");
+    let is_wal_empty = !wal.exists() || wal.metadata()?.len() == 0;
     let Ok(checksum) = serde_json::from_slice::<Checksum>(&text) else { return Ok(false) };
     match Checksum::of_file(catalog, None) {
-        Ok(found) => Ok(closed && found == checksum),
+        Ok(found) => Ok(is_wal_empty && found == checksum),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
         Err(error) => Err(error),
     }

@@ -79,6 +79,7 @@ impl RetainedSnapshot {
         format!("snapshot-{}-{:08x}.db", self.entries, self.crc32c)
     }
 
+    /// Parses a file name of the form `snapshot-ENTRIES-CRC.db`; `None` for other names.
     fn parse(name: &str) -> Option<Self> {
         let (entries, crc32c) = name.strip_prefix("snapshot-")?.strip_suffix(".db")?.split_once('-')?;
         Some(Self { entries: entries.parse().ok()?, crc32c: u32::from_str_radix(crc32c, 16).ok()? })
@@ -89,6 +90,7 @@ impl RetainedSnapshot {
 pub struct Snapshots {
     dir: PathBuf,
     space: Space,
+    /// The fewest new log entries after which another snapshot is due.
     after: u64,
     current: Mutex<Option<RetainedSnapshot>>,
     /// Whether an immediate snapshot was requested.
@@ -104,13 +106,16 @@ pub struct Snapshots {
 }
 
 impl Snapshots {
-    /// Finds the newest intact snapshot in `dir` and removes leftovers from crashes.
+    /// Finds the newest intact snapshot in `dir` and removes leftovers from crashes. A new snapshot is due after at
+    /// least `after` log entries.
     pub fn open(dir: &Path, after: u64) -> io::Result<Self> {
         Self::open_unverified(dir, Space::default(), after, |_| false)
     }
 
-    /// Like [`Self::open`], but leaves the checksum to [`Self::verify`] if the node can start without the contents of
-    /// a snapshot at that position.
+    /// Finds the newest usable snapshot in `dir` and removes leftovers from crashes, like [`Self::open`].
+    ///
+    /// If `is_unneeded` says that the node can start without the snapshot that ends at a given log entry, its checksum
+    /// is not checked now. Call [`Self::verify`] later for that.
     pub fn open_unverified(
         dir: &Path,
         space: Space,
@@ -159,7 +164,8 @@ impl Snapshots {
         })
     }
 
-    /// Reads the snapshot that [`Self::open_unverified`] has accepted, and notes whether it is damaged.
+    /// Checks the checksum of the snapshot that [`Self::open_unverified`] accepted unchecked. If that snapshot is still
+    /// the current one and is corrupt or unreadable, it is marked as damaged.
     pub fn verify(&self) {
         let Some(unverified) = &self.unverified else { return };
         let path = self.dir.join(unverified.name());
@@ -172,6 +178,7 @@ impl Snapshots {
         }
     }
 
+    /// Whether [`Self::verify`] found the current snapshot to be damaged, so that it must be replaced.
     pub fn is_damaged(&self) -> bool {
         self.is_damaged.load(Ordering::Relaxed)
     }
@@ -198,7 +205,8 @@ impl Snapshots {
         self.forced.store(true, Ordering::Release);
     }
 
-    /// Whether a snapshot is due for a catalog of size `bytes` that has applied `entries` log entries.
+    /// Whether a snapshot is due for a catalog of size `bytes` that has applied `entries` log entries. A pending
+    /// [`Self::force`] makes it due, and is cleared.
     pub fn due(&self, entries: u64, bytes: u64) -> bool {
         if self.forced.swap(false, Ordering::AcqRel) {
             return true;
@@ -207,7 +215,8 @@ impl Snapshots {
         entries.saturating_sub(last) >= self.after.max(bytes / BYTES_PER_ENTRY)
     }
 
-    /// Whether the disk has space for `bytes` plus concurrent writes. If not, the log keeps growing without compaction.
+    /// Whether the disk has space for a snapshot of `bytes`, plus a margin for concurrent writes. True if the free
+    /// space is unknown. Warns once when space runs out, because the log then keeps growing.
     pub fn has_space(&self, bytes: u64) -> bool {
         let Some(free) = free_bytes(&self.dir) else { return true };
         let enough = free >= bytes.saturating_add((SPARE_BYTES + bytes / 8).min(MAX_SPARE_BYTES));
@@ -236,6 +245,7 @@ impl Snapshots {
         if self.lock().as_ref() == Some(&retained) {
             return Ok(());
         }
+        // A snapshot from the leader is already in a temporary file here, so it need not be copied.
         if let Some(file) = snapshot.received.take() {
             return self.make_current(file, retained);
         }
@@ -254,6 +264,7 @@ impl Snapshots {
         if current.as_ref().is_some_and(|current| current.entries > retained.entries) {
             return Ok(());
         }
+        // Two snapshots exist for a moment, so the disk's usage is not measured until the old one is gone.
         let _paused = self.space.pause_measuring();
         file.persist(self.dir.join(retained.name())).map_err(|error| error.error)?;
         sync_dir(&self.dir)?;
@@ -303,7 +314,8 @@ pub struct SnapshotBuilder {
 }
 
 impl SnapshotBuilder {
-    /// Pins the state of the catalog at `path`.
+    /// Opens a read transaction on the catalog at `path`, so that the snapshot has the state of this moment. An error
+    /// is kept, and is reported when the snapshot is built.
     pub fn new(path: &Path, snapshots: Arc<Snapshots>, health: Arc<Health>) -> Self {
         let source = (|| {
             let db = open_reader(path)?;
@@ -315,10 +327,12 @@ impl SnapshotBuilder {
     }
 }
 
-/// Copies the state that `source` sees, which becomes the current snapshot.
+/// Copies the state that `source` sees into a new file, and makes that file the current snapshot.
 pub fn build(source: &Connection, snapshots: &Snapshots) -> io::Result<Snapshot> {
     let meta = meta_of(source)?;
     let mut file = snapshots.incoming()?;
+
+    // Copy the whole database in one step of SQLite's backup API.
     {
         let copy = Connection::open_with_flags_and_vfs(file.path(), OpenFlags::default(), database::DATABASE_VFS);
         let mut copy = copy.map_err(io::Error::other)?;
@@ -335,6 +349,8 @@ pub fn build(source: &Connection, snapshots: &Snapshots) -> io::Result<Snapshot>
         copy.pragma_update(None, "synchronous", "OFF").map_err(io::Error::other)?;
         copy.pragma_update(None, "journal_mode", "DELETE").map_err(io::Error::other)?;
     }
+
+    // Compute the checksum, and give the file its final name.
     file.rewind()?;
     let Checksum { bytes, crc32c } = copy(file.as_file_mut(), None)?;
     let retained = RetainedSnapshot { entries: meta.last_log_id.map_or(0, |id| id.index + 1), crc32c };

@@ -27,14 +27,17 @@ impl Marks {
         Self { earlier: revision, due: revision }
     }
 
-    /// Moves a cursor over the revisions that have no event for the watcher. `published` must have been read before the
-    /// marks.
+    /// Advances a watcher's cursor past the revisions that have no event for it, at most to the newest revision,
+    /// `published`. The caller must have read `published` before these marks.
     pub fn skip(self, cursor: Revision, published: Revision) -> Revision {
         if self.due <= cursor {
+            // The watcher has seen its last event.
             cursor.max(published)
         } else if self.earlier <= cursor {
+            // Only the revision `due` has an unseen event, so stop just before it.
             cursor.max(published.min(Revision(self.due.0 - 1)))
         } else {
+            // Several revisions may have unseen events.
             cursor
         }
     }
@@ -62,7 +65,8 @@ impl Subscription {
         self.wake.notified().await;
     }
 
-    /// Marks the watcher for `revision`. Returns true if it was not yet marked for it.
+    /// Records that `revision` has an event for this watcher. Returns false if that or a later revision was already
+    /// recorded.
     fn raise(&self, revision: Revision) -> bool {
         let mut marks = self.lock();
         let is_new = marks.due < revision;
@@ -91,7 +95,8 @@ impl Watchers {
         self.table.locked()
     }
 
-    /// Registers a watcher. It starts as marked for `published`, since earlier commits could not mark it.
+    /// Registers a watcher of `prefix`. Any revision up to `published` is assumed to have events for it, since earlier
+    /// commits could not record that.
     pub fn enter(&self, prefix: &str, published: Revision) -> Arc<Subscription> {
         let marks = Mutex::new(Marks::up_to(published));
         let subscription = Arc::new(Subscription { prefix: prefix.to_owned(), marks, wake: Notify::new() });
@@ -123,7 +128,8 @@ impl Watchers {
         }
     }
 
-    /// Marks and returns the affected watchers. Wake them once the events are readable.
+    /// Records each event's revision with the watchers whose prefix matches its key, and returns those watchers. The
+    /// caller wakes them once the events are readable.
     pub fn mark(&self, events: &[Arc<Event>]) -> Vec<Arc<Subscription>> {
         let table = self.table();
         let mut marked = Vec::new();
@@ -133,6 +139,7 @@ impl Watchers {
             }
         };
         for event in events {
+            // Look up each prefix of the key that ends with a slash, and compare the other watchers one by one.
             for (slash, _) in event.key.match_indices('/') {
                 for subscription in table.folders.get(&event.key[..=slash]).into_iter().flatten() {
                     raise(subscription, event.revision);
@@ -145,7 +152,8 @@ impl Watchers {
         marked
     }
 
-    /// Marks all watchers for any revision up to this one, as after a snapshot is installed.
+    /// Records that every watcher may have events at any revision up to `revision`, as after a snapshot is installed.
+    /// Returns all watchers, for the caller to wake.
     pub fn mark_all(&self, revision: Revision) -> Vec<Arc<Subscription>> {
         let table = self.table();
         let all: Vec<_> = table.folders.values().flatten().chain(&table.others).cloned().collect();

@@ -88,8 +88,8 @@ pub struct Shared {
     applied: watch::Sender<u64>,
     ring: RwLock<Ring>,
     watchers: Watchers,
-    /// Held from marking watchers until the revision is published. A watcher that registered in between would be
-    /// neither marked for that revision nor see it as the latest.
+    /// Held from marking the watchers until the revision is published. Otherwise a watcher that registered in between
+    /// could miss that revision's events.
     publishing: Mutex<()>,
     readers: Mutex<Readers>,
     permits: Arc<Semaphore>,
@@ -99,7 +99,7 @@ pub struct Shared {
 }
 
 impl Shared {
-    /// The catalog at `path`, applied up to `revision` and `applied`.
+    /// Creates the state for the catalog at `path`, which is at `revision` and has applied `applied` log entries.
     pub fn new(path: &Path, generation: u64, revision: Revision, applied: u64, health: Arc<Health>) -> Self {
         Self {
             revision: watch::Sender::new(revision),
@@ -173,7 +173,7 @@ impl Shared {
         Watchers::wake(&concerned);
     }
 
-    /// Registers a watcher, marked for the revisions that were published before it.
+    /// Registers a watcher of `prefix`. The lock keeps a commit from being published halfway through.
     fn subscribe(&self, prefix: &str) -> Arc<Subscription> {
         let _publishing = self.publishing();
         self.watchers.enter(prefix, self.revision())
@@ -188,7 +188,7 @@ impl Shared {
             };
             match idle.map_or_else(|| schema::open_reader(&path), Ok) {
                 Ok(db) => return Ok((db, generation)),
-                // A snapshot was installed meanwhile, and the old file deleted.
+                // A snapshot was installed meanwhile and the old file was deleted, so retry with the new one.
                 Err(_) if self.generation() != generation => {}
                 Err(error) => return Err(StoreError::storage(error)),
             }
@@ -206,7 +206,8 @@ impl Shared {
         result
     }
 
-    /// Runs `read` on the blocking pool.
+    /// Runs `read` with a pooled connection on the blocking pool. Semaphores limit the reads that run, and the results
+    /// that wait for their callers.
     pub async fn read_blocking<T: Send + 'static>(
         self: &Arc<Self>,
         read: impl FnOnce(&mut Connection) -> Result<T, StoreError> + Send + 'static,
@@ -237,6 +238,7 @@ impl Shared {
         let mut batch: Vec<Arc<Event>> = Vec::new();
         let mut bytes = 0;
         for event in ring.events.range(start..).take_while(|event| event.revision <= last) {
+            // End a full batch, but never in the middle of a revision.
             if let Some(previous) = batch.last()
                 && (batch.len() >= BATCH || bytes >= PAGE_BYTES)
                 && previous.revision != event.revision
@@ -284,11 +286,13 @@ impl Drop for LocalWatch {
 #[dyn_async]
 impl WatchSource for LocalWatch {
     async fn next(&mut self) -> Result<Vec<Arc<Event>>, StoreError> {
+        // The `known_bug!` branches are faults that only a simulation injects.
         loop {
             // Read the newest revision before this watcher's mark, or an event could be missed (see `wake`).
             let newest = self.shared.revision();
             let marks = self.mark.marks();
             self.at = marks.skip(self.at, newest);
+            // Read pending events from the ring buffer, or from the history if the ring no longer has them.
             if newest > self.at {
                 let (mut events, upto) = match self.shared.recent(self.at, marks.due.min(newest), &self.prefix) {
                     Some(recent) => recent,
@@ -310,6 +314,8 @@ impl WatchSource for LocalWatch {
                     continue;
                 }
             }
+
+            // No event is pending, so sleep until a commit affects this watcher.
             let closed = || StoreError::unavailable("the store is closed");
             tokio::select! {
                 () = self.mark.wait() => {}

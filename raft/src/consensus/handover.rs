@@ -21,7 +21,10 @@ use crate::context::Inner;
 const CALL_INTERVAL: Duration = Duration::from_secs(1);
 const SILENT_INTERVALS: u32 = 8;
 
-/// As a follower, calls the leader regularly. As the leader, hands over when no calls arrive. Never returns.
+/// Makes a leader step down if no other node can connect to it. Never returns.
+///
+/// While this node follows, it calls the leader regularly. While it leads, it hands leadership over when no such calls
+/// arrive.
 pub async fn step_down_if_unreachable(inner: Arc<Inner>) {
     // Count intervals instead of measuring time, so that a pause of this process is not mistaken for silence.
     let mut silent = 0;
@@ -35,7 +38,7 @@ pub async fn step_down_if_unreachable(inner: Arc<Inner>) {
             continue;
         }
         if !is_leader {
-            // The result does not matter: the check calls the leader, which shows it that it is reachable.
+            // The result does not matter. The check calls the leader, which thereby learns that it is reachable.
             has_quorum(&inner).await;
         } else if silent >= SILENT_INTERVALS && has_quorum(&inner).await {
             tracing::warn!("no other hub can connect to this leader, so it steps down; check its address and firewall");
@@ -45,12 +48,14 @@ pub async fn step_down_if_unreachable(inner: Arc<Inner>) {
     }
 }
 
-/// Transfers leadership if this node has it. Returns true if another node leads in time, or there is no other voter.
+/// Transfers leadership if this node has it. Returns true if another node leads within `within`, or if no transfer is
+/// needed because this node does not lead or is the only voter.
 pub async fn hand_over(inner: &Inner, within: Duration) -> bool {
     let self_id = inner.peers.self_id;
     if !inner.leadership.borrow().is_self {
         return true;
     }
+    // Choose the voter that has replicated the most of the log.
     let target = {
         let metrics = inner.raft.metrics();
         let metrics = metrics.borrow_watched();

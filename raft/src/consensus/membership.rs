@@ -23,8 +23,8 @@ use crate::types::{LogId, StoredMembership, TypeConfig};
 const CATCH_UP: Duration = Duration::from_secs(30);
 /// A learner has caught up if it gets the leader's last entry within this time.
 const CAUGHT_UP_WITHIN: Duration = Duration::from_secs(2);
-/// How many times a leader retries a membership change while its lease has lapsed, and the delay between attempts.
-/// Together they span several heartbeats.
+/// How many times a leader retries a membership change while its lease has lapsed. The retries, `LEASE_RETRY_DELAY`
+/// apart, span several heartbeats.
 const LEASE_RETRIES: u32 = 40;
 const LEASE_RETRY_DELAY: Duration = Duration::from_millis(50);
 
@@ -66,6 +66,7 @@ pub enum MembershipError {
 }
 
 impl MembershipError {
+    /// The gRPC status with which the leader reports this error to a node that forwarded the change.
     pub(crate) fn to_status(&self) -> tonic::Status {
         match self {
             Self::NoLeader | Self::Failed { .. } => tonic::Status::unavailable(self.to_string()),
@@ -165,6 +166,8 @@ async fn add(inner: &Inner, id: u64, address: String) -> Result<(), MembershipEr
         Some(existing) if existing.role == Role::Voter => return finish(inner).await,
         _ => {}
     }
+
+    // Add the node as a learner, let it catch up within the time limit, and then make it a voter.
     let learn = async {
         if existing.is_none() {
             let added = with_lease(inner, || inner.raft.add_learner(id, BasicNode::new(&address), false)).await;
@@ -180,6 +183,7 @@ async fn add(inner: &Inner, id: u64, address: String) -> Result<(), MembershipEr
 /// wait ends at `replication_lag_threshold`, which can be gigabytes behind.
 async fn until_caught_up(inner: &Inner, id: u64) -> Result<(), MembershipError> {
     loop {
+        // Wait until the learner has the entry that is now the last. Repeat until such a round is short.
         let started = Instant::now();
         let last = inner.raft.metrics().borrow_watched().last_log_index;
         let has_last = |metrics: &RaftMetrics<TypeConfig>| {
@@ -208,7 +212,7 @@ async fn remove(inner: &Inner, id: u64) -> Result<(), MembershipError> {
     run(inner, ChangeMembers::RemoveVoters(BTreeSet::from([id])), false).await
 }
 
-/// Completes a change that a former leader left unfinished.
+/// Completes a change that a former leader left in joint consensus. An empty change makes Raft leave that state.
 async fn finish(inner: &Inner) -> Result<(), MembershipError> {
     if is_joint(&inner.membership()) {
         return run(inner, ChangeMembers::AddVoterIds(BTreeSet::new()), true).await;
@@ -228,8 +232,8 @@ async fn run(inner: &Inner, change: ChangeMembers<u64, BasicNode>, retain: bool)
     }
 }
 
-/// Repeats a change that this leader refuses because its lease has lapsed, as after a voter's slow sync. The next
-/// heartbeat renews the lease.
+/// Runs a membership `change`, and repeats it while this leader refuses it because its lease has lapsed. That happens
+/// after a voter's slow sync, and the next heartbeat renews the lease.
 async fn with_lease<T, F>(inner: &Inner, change: impl Fn() -> F) -> F::Output
 where
     F: Future<Output = Result<T, RaftError<TypeConfig, ClientWriteError<TypeConfig>>>>,

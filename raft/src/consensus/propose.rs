@@ -43,11 +43,13 @@ pub enum ProposalOutcome {
     Unknown(String),
 }
 
+/// Creates the queue of proposals that a follower forwards to the leader.
 pub fn queue() -> (Proposals, mpsc::Receiver<Proposal>) {
     mpsc::channel(QUEUE)
 }
 
-/// Proposes the commands to this node's Raft, which accepts them only if this node is the leader.
+/// Proposes the commands to this node's Raft, which accepts them only if this node is the leader. Returns one outcome
+/// for each command, and waits at most `limit` in total.
 pub async fn write_here(raft: &Raft, commands: Vec<Command>, limit: Duration) -> Vec<ProposalOutcome> {
     let count = commands.len();
     let deadline = Instant::now() + limit;
@@ -66,6 +68,7 @@ pub async fn write_here(raft: &Raft, commands: Vec<Command>, limit: Duration) ->
         }
     };
     while outcomes.len() < count {
+        // The layers are the timeout, the end of the stream, Raft's failure, and its refusal of this write.
         outcomes.push(match tokio::time::timeout_at(deadline, answers.next()).await {
             Ok(Some(Ok(Ok(written)))) => ProposalOutcome::Applied(written.response),
             Ok(Some(Ok(Err(error)))) => outcome_of(error),
@@ -96,6 +99,7 @@ pub async fn propose(inner: &Inner, command: Command) -> Result<Applied, StoreEr
         if leader != inner.peers.self_id {
             return forward(inner, command, deadline).await;
         }
+        // This node leads, so write here. Retry only if it has lost the leadership before appending the command.
         let left = deadline.saturating_duration_since(Instant::now());
         match tokio::time::timeout(left, inner.raft.client_write(command.clone())).await {
             Ok(Ok(written)) => return Ok(written.data),
@@ -136,7 +140,7 @@ fn closed() -> StoreError {
     StoreError::unavailable("the store is closed")
 }
 
-/// The current leader's id; waits until there is one.
+/// The current leader's id. Waits until there is one, and fails if this node stops or the deadline passes first.
 pub async fn leader(inner: &Inner, deadline: Instant) -> Result<u64, StoreError> {
     let mut leadership = inner.leadership.subscribe();
     let mut failures = inner.shared.health.failures();
@@ -173,6 +177,7 @@ pub async fn run(inner: Arc<Inner>, mut queue: mpsc::Receiver<Proposal>) {
             bytes += next.command.0.len();
             batch.push(next);
         }
+        // Reap the tasks that have finished.
         while running.try_join_next().is_some() {}
         let inner = Arc::clone(&inner);
         running.spawn(async move {
@@ -196,6 +201,8 @@ async fn deliver(inner: &Inner, mut batch: Vec<Proposal>) {
         } else {
             send(inner, leader, commands, deadline).await
         };
+
+        // Answer each proposal that has an outcome, and keep for a retry those that no leader accepted.
         let mut to_retry = Vec::new();
         for (proposal, outcome) in batch.into_iter().zip(outcomes) {
             let answer = match outcome {
@@ -223,6 +230,7 @@ async fn deliver(inner: &Inner, mut batch: Vec<Proposal>) {
     }
 }
 
+/// Answers each proposal with the error that the store is unavailable.
 fn fail(batch: Vec<Proposal>, reason: &str) {
     for proposal in batch {
         let _ = proposal.answer.send(Err(StoreError::unavailable(reason)));
@@ -236,10 +244,14 @@ async fn send(inner: &Inner, leader: u64, commands: Vec<Command>, deadline: Inst
     let count = commands.len();
     let for_each_command =
         |outcome: &dyn Fn() -> ProposalOutcome| (0..count).map(|_| outcome()).collect::<Vec<ProposalOutcome>>();
+
+    // Without a connection, nothing was sent.
     let Some(address) = inner.address_of(leader) else { return for_each_command(&|| ProposalOutcome::NotLeader) };
     let Ok(Ok(mut client)) = tokio::time::timeout_at(deadline, inner.peers.client(leader, &address)).await else {
         return for_each_command(&|| ProposalOutcome::NotLeader);
     };
+
+    // Once the call is made, a missing or unreadable result means that the command may have been appended.
     let message = v1::PeerProposeRequest { commands: commands.into_iter().map(|command| command.0).collect() };
     let call = client.propose(inner.peers.request(leader, message));
     match tokio::time::timeout_at(deadline, call).await {

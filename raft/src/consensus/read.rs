@@ -27,11 +27,13 @@ const QUEUE: usize = 4096;
 /// The retry delay when the leader could not confirm its leadership.
 const RETRY: Duration = Duration::from_millis(10);
 
+/// Creates the queue in which linearizable reads wait for a read index.
 pub fn queue() -> (Reads, mpsc::Receiver<Waiting>) {
     mpsc::channel(QUEUE)
 }
 
-/// Confirms leadership and returns the read index; `None` if this node is not the leader.
+/// Confirms this node's leadership with a quorum, and returns the log index that a linearizable read must wait for.
+/// `None` if this node is not the leader.
 pub async fn confirm_here(raft: &Raft) -> Result<Option<u64>, String> {
     #[cfg(debug_assertions)]
     if known_bug!(ReadWithoutQuorum) {
@@ -54,7 +56,8 @@ pub async fn barrier(inner: &Inner) -> Result<(), StoreError> {
     applied(inner, index, deadline).await
 }
 
-/// Whether a majority confirms a leader within twice the time that it takes to replace a dead leader.
+/// Whether a majority confirms a leader within four election timeouts, which is twice the time that replacing a dead
+/// leader takes.
 pub async fn has_quorum(inner: &Inner) -> bool {
     let deadline = Instant::now() + inner.timings.election_max * 4;
     matches!(tokio::time::timeout_at(deadline, read_index(inner, deadline)).await, Ok(Ok(_)))
@@ -95,6 +98,7 @@ pub async fn run(inner: Arc<Inner>, mut queue: mpsc::Receiver<Waiting>) {
                     }
                 }
                 Err(reason) => {
+                    // Fail the reads whose deadline comes before the next attempt, and retry for the others.
                     let now = Instant::now();
                     for read in waiting.extract_if(.., |read| read.deadline <= now + RETRY) {
                         let _ = read.answer.send(Err(StoreError::unavailable(reason.clone())));

@@ -6,10 +6,12 @@ use rusqlite::{Connection, OptionalExtension as _, params};
 use super::error::{LogError, read_error};
 use super::job::Job;
 
+/// A CRC-32C of a metadata value and its name.
 fn meta_checksum(name: &str, value: &[u8]) -> u32 {
     crc32c::crc32c_append(crc32c::crc32c(name.as_bytes()), value)
 }
 
+/// Reads and decodes the protobuf message that is stored as `name`; `None` if there is none.
 pub(super) fn read_meta<M: prost::Message + Default>(
     db: &Connection,
     name: &'static str,
@@ -18,6 +20,7 @@ pub(super) fn read_meta<M: prost::Message + Default>(
     M::decode(Bytes::from(value)).map(Some).map_err(|_| LogError::DamagedMeta { name })
 }
 
+/// Reads the metadata value `name` and verifies its checksum; `None` if there is none.
 pub(super) fn read_value(db: &Connection, name: &'static str) -> Result<Option<Vec<u8>>, LogError> {
     let row: Option<(Vec<u8>, u32)> = db
         .query_row("SELECT value, checksum FROM meta WHERE name = ?1", [name], |row| Ok((row.get(0)?, row.get(1)?)))
@@ -34,6 +37,7 @@ pub(super) fn write_meta(db: &Connection, name: &'static str, message: &impl pro
     write_value(db, name, &message.encode_to_vec())
 }
 
+/// Stores a metadata value with its checksum, replacing any earlier value.
 pub(super) fn write_value(db: &Connection, name: &'static str, value: &[u8]) -> rusqlite::Result<()> {
     db.prepare_cached("INSERT OR REPLACE INTO meta (name, value, checksum) VALUES (?1, ?2, ?3)")?.execute(params![
         name,
@@ -74,7 +78,7 @@ impl Extent {
         }
     }
 
-    /// The next index after `job` is applied.
+    /// The index after the log's last record, once `job` is applied.
     pub(super) fn after(self, job: &Job) -> u64 {
         match job {
             Job::Append { entries, .. } => entries.last().map_or(self.next, |last| last.log_id.index + 1),

@@ -29,7 +29,8 @@ pub struct Volume {
 }
 
 impl Volume {
-    /// Measures the store in `dir`. Returns `None` if the file system does not report its size.
+    /// Measures the volume and the store's files in `dir`. `catalog` is the catalog's logical size in bytes. Returns
+    /// `None` if the file system does not report its size.
     pub fn measure(dir: &Path, catalog: u64) -> Option<Self> {
         // The free space is read first. Otherwise a snapshot that grows meanwhile would seem to use more than its
         // reserve.
@@ -54,12 +55,14 @@ impl Volume {
         (volume.size > 0).then_some(volume)
     }
 
-    /// The part of the volume that other files leave to the store.
+    /// The bytes that the store could use in total: the free space plus the size of its own files.
     fn usable(&self) -> u64 {
         self.free + self.catalog_files + self.snapshot + self.incoming + self.log
     }
 
-    /// The size of the Raft log at which a snapshot is due. A large catalog is copied less often.
+    /// The size of the Raft log at which a snapshot is due: a sixteenth of the usable space, from 4 to 128 MiB.
+    ///
+    /// A large catalog raises the maximum to a quarter of its size, so that it is copied less often.
     pub fn log_limit(&self) -> u64 {
         (self.usable() / 16).clamp(4 * MIB, (self.catalog / 4).max(128 * MIB))
     }
@@ -69,12 +72,13 @@ impl Volume {
         (self.size / 64).clamp(2 * MIB, 16 * MIB)
     }
 
-    /// What is left for new data.
+    /// Computes the room for new data, which is the free space minus the reserves for snapshots, the log and running
+    /// work. Also sets the size limits of the history and the audit log.
     pub fn room(&self) -> Room {
         // Keep some space for the write-ahead logs, for deletions, and for the reports of running work.
         let spare = (self.size / 8).clamp(16 * MIB, 128 * MIB);
-        // The catalog exists three times while a snapshot replaces the previous one. A previous snapshot that is larger
-        // than the catalog makes room only after it has been replaced.
+        // Reserve three times the catalog's size, for the catalog, its snapshot and the next snapshot, minus what those
+        // already take. An old snapshot counts only up to the catalog's size, since the rest is freed too late.
         let present = self.catalog_files + self.snapshot.min(self.catalog) + self.incoming;
         let for_snapshots = (3 * self.catalog).saturating_sub(present);
         let for_log = self.log_limit().saturating_sub(self.log);

@@ -44,6 +44,7 @@ async fn pull(watch: &mut Watch, count: usize) -> Vec<Event> {
     events
 }
 
+/// Lists one page, and returns only its keys.
 async fn keys(store: &dyn Store, request: ListRequest) -> Vec<String> {
     store.list(request).await.unwrap().items.into_iter().map(|item| item.key).collect()
 }
@@ -170,6 +171,7 @@ async fn malformed_and_oversized_requests_are_refused(store: &dyn Store, numberi
     assert_eq!((get(store, "bad/a").await, get(store, "bad/b").await), (None, None));
 }
 
+/// Checks the limits and counts of a listing's pages, and that later pages show the state of the first page's revision.
 async fn a_listing_is_paginated_at_one_revision(store: &dyn Store) {
     for number in 0..7 {
         commit(store, put(&format!("page/{number}"), "old")).await;
@@ -213,6 +215,7 @@ async fn an_older_revision_can_be_listed(store: &dyn Store) {
     assert_eq!(store.list(at(reborn)).await.unwrap().items, [kv("older/a", "3", reborn, reborn)]);
 }
 
+/// Checks that listings and watches return only the keys that begin with their prefix.
 async fn prefixes_do_not_leak(store: &dyn Store) {
     for key in ["leak/a", "leak/a/1", "leak/a0", "leak/b", "leak/ü"] {
         commit(store, put(key, "1")).await;
@@ -233,6 +236,7 @@ async fn prefixes_do_not_leak(store: &dyn Store) {
 async fn a_watch_is_ordered_complete_and_resumable(store: &dyn Store) {
     let start = commit(store, Txn::default()).await;
     let mut early = store.watch("watch/", start).await.unwrap();
+    // Write two keys per transaction in reverse order, and expect their events sorted by key. Then delete one.
     let mut expected = Vec::new();
     for number in 0..5 {
         let a = format!("watch/a{number}");

@@ -9,7 +9,7 @@ use crate::simulation::{At, Probe, StateDigest};
 use crate::store::Store as _;
 
 impl RaftStore {
-    /// What Raft reports of this node.
+    /// Returns this node's internal Raft state, for a simulation to check.
     pub fn probe(&self) -> Probe {
         let metrics = self.inner.raft.metrics();
         let metrics = metrics.borrow_watched();
@@ -27,7 +27,8 @@ impl RaftStore {
         }
     }
 
-    /// A digest of the catalog's logical contents, and the log index it corresponds to.
+    /// A checksum over every cell of the catalog's objects, history and state, with the number of applied log entries.
+    /// A simulation uses it to compare replicas.
     pub fn state_digest(&self) -> Result<StateDigest, crate::StoreError> {
         self.inner.shared.read(|db| {
             let mut digest = 0;
