@@ -75,7 +75,7 @@ pub fn copy(job: CopyJob, ctx: CopyContext) -> BoxFuture<'static, Result<CopyRep
     .boxed()
 }
 
-/// [`copy()`] with already opened backends.
+/// Starts or resumes a copy like [`copy()`], between backends that are already open.
 pub fn copy_between(
     job: CopyJob,
     ctx: CopyContext,
@@ -110,6 +110,7 @@ async fn run(
     let target_uri = job.target.redacted();
     // A failed job may have left its files at this target, for a later job to continue from.
     let failed_job = if job.mode.is_in_place() { None } else { ctx.journal.kept_at(&target_uri)? };
+    // A dry run only plans, so it skips the steps below that start or resume the job.
     if job.dry_run {
         let nothing_there = job.mode == Mode::Create && failed_job.is_none();
         // Plan with the failed job's records, so that the files which it has written count as done.
@@ -146,11 +147,14 @@ async fn run(
             ctx.journal.hand_over(&failed_job, &job.id)?;
         }
     }
+    // Refuse to start a new copy into a local folder that is a mount point.
     let recorded = ctx.journal.job(&job.id)?;
     let folder = target.as_any().and_then(|target| target.downcast_ref::<LocalBackend>());
     if let Some(folder) = folder.filter(|_| recorded.is_none()) {
         folder.refuse_mount_point().await?;
     }
+
+    // Continue from the stage that the journal and the target show.
     match resume::decide(&job, recorded, state)? {
         Resume::Done(report) => return Ok(*report),
         Resume::Committed(report, json) => {

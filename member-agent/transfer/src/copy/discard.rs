@@ -16,13 +16,13 @@ use crate::records::journal::Stage;
 use crate::records::listing::{Listing, OpenMount, Rows};
 use crate::{Journal, Location, TransferError};
 
-/// Files that are removed together, when they are removed one by one.
+/// How many removals run concurrently when a job's files are removed individually.
 const CONCURRENT_REMOVALS: usize = 16;
 
 /// Abandons a job that owns its target: aborts its uploads and removes the target.
 ///
 /// # Errors
-/// What the target or the journal report; the call can be repeated.
+/// Fails if the target or the journal fails. The call can then be repeated.
 pub fn discard<'a>(job: &'a str, permit: &'a Permit, journal: &'a Journal) -> BoxFuture<'a, Result<(), TransferError>> {
     run(job, permit.target(), journal, false).boxed()
 }
@@ -105,7 +105,8 @@ pub async fn forget(job: &str, journal: &Journal) -> Result<(), TransferError> {
     .await
 }
 
-/// Returns the job's own files at the target, or `None` if the target has no files of anybody else.
+/// Returns the job's own files in a target that also has other people's files. Returns `None` if there are no such
+/// other files, so that the whole target can be removed.
 async fn own_files_among_others(
     job: &str,
     backend: &Arc<dyn StorageBackend>,
@@ -118,6 +119,7 @@ async fn own_files_among_others(
     blocking(move || {
         let mut rows = Rows::of(&at_target);
         let mut own = Vec::new();
+        // Entries that the listing could only report, not list, count as other people's.
         let mut has_others = at_target.has_report()?;
         while let Some(row) = rows.next()? {
             if row.entry.is_directory() {

@@ -30,7 +30,7 @@ pub const DEFAULT_STREAMS: usize = fluvial_base::transfer::DEFAULT_STREAMS as us
 pub const DEFAULT_PART_SIZE: u64 = fluvial_base::transfer::DEFAULT_PART_SIZE;
 /// Maximum streams per job, which bounds one agent's connections to a server.
 const MAX_STREAMS: usize = 256;
-/// Largest part: a multiple of it must fit in memory.
+/// The largest allowed part size in bytes. It is bounded because several parts must fit in memory together.
 const MAX_PART_SIZE: u64 = 1 << 30;
 
 /// How the bytes at the target are compared with those that were read.
@@ -39,7 +39,7 @@ pub enum Verify {
     /// By checksum where the target confirms that it verified one; otherwise by reading back.
     #[default]
     Checksum,
-    /// By reading every byte back, in a mirror also of the files that have not changed.
+    /// By reading every byte back. A mirror also reads back the files that have not changed.
     ReadBack,
 }
 
@@ -49,7 +49,7 @@ pub enum Mode {
     /// Makes a new copy, which appears when it is whole.
     #[default]
     Create,
-    /// Continues a new copy that another job has left incomplete, also one that this journal does not know.
+    /// Continues a new copy that another job has left incomplete, even if this journal has no record of that job.
     Continue,
     /// Updates a mirror in place. Without sources, removes Fluvial's files from it.
     Mirror {
@@ -70,19 +70,23 @@ impl Mode {
         matches!(self, Self::Mirror { .. } | Self::Check)
     }
 
+    /// Whether the job is a mirror that keeps the files that have left the source (`--no-delete`).
     pub(crate) const fn removes_nothing(self) -> bool {
         matches!(self, Self::Mirror { rules: MirrorRules { no_delete: true, .. }, .. })
     }
 
+    /// Whether the job is an exact mirror, which also removes files that Fluvial did not write, anywhere in the target.
     pub(crate) const fn is_exact(self) -> bool {
         matches!(self, Self::Mirror { rules: MirrorRules { delete_foreign: true, is_exact: true, .. }, .. })
     }
 
+    /// Whether the job is a mirror that reports a file and carries on when the file's contents in the chosen version
+    /// cannot be read.
     pub(crate) const fn reports_lost(self) -> bool {
         matches!(self, Self::Mirror { rules: MirrorRules { reports_lost: true, .. }, .. })
     }
 
-    /// The rules of a mirror.
+    /// Returns a mirror's rules on what it may remove and replace, or `None` in any other mode.
     pub(crate) const fn rules(self) -> Option<MirrorRules> {
         if let Self::Mirror { rules, .. } = self { Some(rules) } else { None }
     }
@@ -99,8 +103,8 @@ pub struct CopyJob {
     pub source_root: Option<Root>,
     /// Whether the source is a copy that keeps `source_root` as an earlier version, and now holds a later one.
     pub reads_earlier_version: bool,
-    /// Whether the source is the dataset's own source, rather than a copy of `source_root`. All of its raw keys then
-    /// belong to the dataset, and are copied.
+    /// Whether the source is the dataset's own source, rather than a copy of `source_root`. If so, all of its raw keys
+    /// (keys that are not valid paths, such as `a//b`) are copied too.
     pub takes_all_keys: bool,
     /// The directory or prefix of the new copy.
     pub target: Location,
@@ -117,17 +121,20 @@ pub struct CopyJob {
     pub part_size: u64,
     /// How the copy is verified.
     pub verify: Verify,
-    /// Every file of a mirror is read at both ends, whatever the journal and the stores' checksums say.
+    /// Whether a mirror reads every file at both ends, regardless of the journal and the stores' checksums.
     pub rereads_source: bool,
-    /// The user's options. With `restore_archived`, a run asks for the restores, and a later run copies those objects.
+    /// The user's options. With `restore_archived`, one run asks the store to restore archived objects, and a later run
+    /// copies them.
     pub options: CopyOptions,
-    /// The report of a mirror's pass also names each file that the pass writes, renames or removes.
+    /// Whether the report of a mirror's pass also names each file that the pass writes, renames or removes.
     pub names_changes: bool,
-    /// The target is a volume, in which [`MirrorRules::delete_foreign`] applies everywhere and not only in tables.
+    /// Whether the target is a Kubernetes volume. There, [`MirrorRules::delete_foreign`] applies everywhere, not only
+    /// in tables.
     pub is_volume: bool,
-    /// The permission bits that a mirror's new entries do not get if their source states no mode.
+    /// The permission bits to clear on a mirror's new entries when their source states no mode.
     pub umask: u32,
-    /// A mirror's entries are left alone if the filter for their part of the tree excludes them.
+    /// The filter of each source, with the path at which that source is mounted. A mirror leaves the target's entries
+    /// alone if their filter excludes them.
     pub filters: Vec<(RelativePath, SourceFilter)>,
     /// Names successive copies of one dataset in one store. Files that have not changed since the last complete copy of
     /// the series are copied from it inside the store, not read from the sources.
@@ -142,11 +149,12 @@ pub struct CopyJob {
     pub reports_failures: bool,
     /// Only plan: nothing is written.
     pub dry_run: bool,
-    /// A dry run reads a sample of the files to write, and measures with this function what a relay would send of it.
+    /// Returns how many bytes a relay would send for the given data. If set, a dry run applies it to a sample of the
+    /// files to write.
     pub sampler: Option<fn(Bytes) -> u64>,
     /// The job stops before the first byte if its plan would read more than this from the sources.
     pub max_bytes: Option<u64>,
-    /// The versions that a mirror must not lose, or that a check reads too.
+    /// The earlier versions that a mirror must keep readable. A check verifies them too.
     pub keep: Option<Keep>,
     /// Keeps the listings even of a small mirror, so that the next pass can use `changed_prefixes`.
     pub keeps_listings: bool,
@@ -190,17 +198,20 @@ impl CopyJob {
         }
     }
 
-    /// Opens the target as the mode needs it.
+    /// Opens the target: in place for a mirror or a check, and otherwise as a new copy that appears when it is
+    /// committed.
     pub fn open_target(&self) -> Result<Arc<dyn StorageBackend>, TransferError> {
         if self.mode.is_in_place() { self.target.open_in_place() } else { self.target.open_target() }
     }
 
+    /// Returns the job's limits on concurrency and memory, for flow control.
     pub(crate) fn limits(&self) -> Limits {
         let Self { streams, part_size, .. } = *self;
         let memory = self.memory.unwrap_or(streams as u64 * part_size);
         Limits { streams, most_streams: self.adapts.then_some(MAX_STREAMS), memory, part_size }
     }
 
+    /// Whether the job writes nothing: it is a dry run, or a check that has no source to repair from.
     pub(crate) fn is_read_only(&self) -> bool {
         self.dry_run || (self.mode == Mode::Check && self.sources.is_empty())
     }
@@ -210,7 +221,7 @@ impl CopyJob {
         matches!(self.mode, Mode::Mirror { .. }) && (self.verify == Verify::ReadBack || self.rereads_source)
     }
 
-    /// The target's option `endpoint`; empty if it has none.
+    /// Returns the endpoint of the target's server from the option `endpoint`, or an empty string if that is not set.
     pub(crate) fn server(&self) -> String {
         self.target.options.get("endpoint").cloned().unwrap_or_default()
     }
@@ -242,18 +253,19 @@ impl CopyJob {
 pub struct CopyContext {
     /// Persists progress across runs.
     pub journal: Journal,
-    /// Gets the blocks of the copy's manifest.
+    /// Stores the blocks of the copy's manifest.
     pub blocks: BlockStore,
     /// Receives progress updates.
     pub progress: watch::Sender<Progress>,
     /// Stops the copy, resumably.
     pub cancel: CancellationToken,
-    /// The time, for rates.
+    /// Supplies the current time, from which transfer rates are computed.
     pub clock: Clock,
     /// The cluster's other nodes, which help with the copy. Set only if they can reach the sources and the target is an
     /// object store.
     pub cluster: Option<Arc<dyn Cluster>>,
-    /// The gate of the target, if the target has nearby places or a claim.
+    /// Checks that the job may change the target. It is set if the target has a claim (a record of its owner), or other
+    /// locations nearby that it could overlap.
     pub gate: Option<Gate>,
     /// The job fails before the first byte if the sources hold more bytes than this.
     pub max_size: Option<u64>,
@@ -286,8 +298,8 @@ impl CopyContext {
 /// The result of a finished copy.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CopyReport {
-    /// The manifest of the copy, with digests. It is the empty manifest if the job wrote nothing by design or because
-    /// of a limit.
+    /// The manifest of the copy, with digests. It is the empty manifest if the job was not meant to write, or a limit
+    /// stopped it first.
     pub root: Root,
     /// Whether some files in the manifest have no digest, because the store copied them server-side.
     #[serde(default)]
@@ -309,7 +321,7 @@ pub struct CopyReport {
     /// The target's option `endpoint`; `None` in the journals of earlier releases.
     #[serde(default)]
     pub server: Option<String>,
-    /// The root that a scan of the same files finds.
+    /// The manifest root that a scan of the same files would compute. Unlike `root`, it uses only what a listing shows.
     #[serde(default)]
     pub listed_root: Option<Root>,
     /// Whether a file of a mirror got new contents while its size and time stayed the same.
@@ -318,13 +330,14 @@ pub struct CopyReport {
     /// The changes that the job made or, if it made none, the changes that it planned.
     #[serde(default)]
     pub changes: Changes,
-    /// The entries of both ends by class. It is set if the job has copied, and so not after a plan, a stop or a check.
+    /// Counts the entries of both ends by class (equal, failed, extra, ...). It is `None` if the job only planned or
+    /// checked.
     #[serde(default)]
     pub account: Option<Account>,
     /// For a dry run: the traffic that a real run would cause.
     #[serde(default)]
     pub traffic: Option<Traffic>,
-    /// Set after a full listing of large sources.
+    /// How long it took to compare both ends. It is set only after a full listing of large sources.
     #[serde(default)]
     pub times: Option<PassTimes>,
     /// The limit that stopped the job.
@@ -336,7 +349,7 @@ pub struct CopyReport {
     /// The first few paths of other people's files and directories at the target.
     #[serde(default)]
     pub foreign: Vec<String>,
-    /// The first few paths at which a check has found other contents, or whose contents a pass has found lost.
+    /// The first few paths whose contents are wrong (found by a check) or lost (found by a pass).
     #[serde(default)]
     pub different: Vec<String>,
     /// The first few directories of Iceberg tables, whose metadata name files by absolute paths. `.` is the top.

@@ -1,7 +1,7 @@
 //! The first stage of a pass: lists the source and the target at the same time, each of them once.
 //!
 //! [`ends`] makes the listings, or updates those that the [`last_pass`] has kept. They are then corrected for
-//! [`live_tables`], and for the keys that go along with a version ([`version_keys`]).
+//! tables that are being written ([`live_tables`]), and for bucket keys that are not valid paths ([`version_keys`]).
 
 pub(crate) mod ends;
 pub(crate) mod last_pass;
@@ -44,12 +44,14 @@ pub(super) async fn list(run: &Run, is_absent: bool, feed: Feed) -> Result<Listi
     version_keys::allow(run)?;
     let last = take_last_pass(run).await?;
 
+    // List only the changed paths if they are known, and otherwise everything.
     let changes = Box::pin(ends::list_changes(job, ctx, sources, target, last.as_ref())).await?;
     let is_partial = changes.is_some();
     let (listing, mut at_target) = match changes {
         Some(listings) => listings,
         None => Box::pin(list_in_full(run, is_absent, last.as_ref(), feed)).await?,
     };
+    // If the version turns out to have raw keys, list the target again to include its raw keys too.
     if Box::pin(version_keys::select(run, &listing)).await? {
         at_target = ends::list_target(target, run.file("third"), None).await?;
     }
@@ -60,6 +62,8 @@ pub(super) async fn list(run: &Run, is_absent: bool, feed: Feed) -> Result<Listi
     Ok(Listings { source: listing, target: at_target, tables, last_pass, is_partial, duration: began.elapsed() })
 }
 
+/// Takes the listings that the mirror's previous pass has kept, on a blocking thread. Returns `None` if none are
+/// usable.
 async fn take_last_pass(run: &Run) -> Result<Option<LastPass>, TransferError> {
     let job = run.job.clone();
     let ctx = run.ctx.clone();

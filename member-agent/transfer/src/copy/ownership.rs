@@ -6,14 +6,17 @@ use super::succession::Succession;
 use crate::TransferError;
 use crate::gate::{Gate, Intent, Permit};
 
+/// A pass's right to change its target.
 pub(super) struct Ownership {
     gate: Gate,
+    /// Takes over the files of an earlier copy at the target, and publishes this copy's files for a later one.
     succession: Option<Box<Succession>>,
     permit: Option<Permit>,
 }
 
 impl Ownership {
-    /// Fails if the target is known to belong to other work.
+    /// Checks that the target does not belong to other work, without claiming it yet. Also looks for an earlier copy
+    /// there whose files this pass can take over.
     pub(super) async fn check(Run { job, ctx, .. }: &Run) -> Result<Self, TransferError> {
         let gate = ctx.gate.clone().unwrap_or_else(|| Gate::new(job.target.clone()));
         gate.open(Intent::Nothing).await?;
@@ -21,7 +24,7 @@ impl Ownership {
         Ok(Self { gate, succession, permit: None })
     }
 
-    /// Whether [`Self::inherit`] changes the job's files in the journal.
+    /// Whether the pass takes over the files of an earlier copy, so that [`Self::inherit`] changes the job's journal.
     pub(super) fn inherits(&self) -> bool {
         self.succession.as_ref().is_some_and(|succession| succession.inherits())
     }
@@ -34,7 +37,7 @@ impl Ownership {
         }
     }
 
-    /// Runs the gate's checks for a pass that only plans, and so needs no permit.
+    /// Checks that the target could be claimed for `intent`. It is for a pass that only plans, and so needs no permit.
     pub(super) async fn check_plan(&self, intent: Intent) -> Result<(), TransferError> {
         self.gate.open(intent).await.map(drop)
     }
@@ -54,8 +57,10 @@ impl Ownership {
         Ok(self.permit.insert(permit))
     }
 
-    /// Publishes the list of the copy's files, so that another dataset or fleet can continue the copy. `is_partial`
-    /// says that the pass has listed only some paths.
+    /// Ends the pass. After a full pass that built a manifest, publishes the list of the copy's files, so that another
+    /// dataset or fleet can continue the copy.
+    ///
+    /// `report` is `None` if the pass failed. `is_partial` says that it listed only some paths.
     pub(super) async fn end(
         self,
         run: &Run,

@@ -31,6 +31,7 @@ pub(super) async fn run(mut run: Run, is_absent: bool) -> Result<CopyReport, Tra
     // still counts it.
     let earlier = run.ctx.journal.unreported_work(&run.job.id, &run.job.operation)?;
 
+    // List both ends unless that is done. A first pass already writes files while it lists, and `ahead` records those.
     let (listings, ahead) = match listings {
         Some(listings) => (listings, None),
         None => {
@@ -87,14 +88,16 @@ async fn after_listing(
     let steps = ahead.map_or_else(|| Steps::create(&run.file("steps")), Ok)?;
     let pass = Pass::new(run, source, target, tables, steps)?;
 
+    // Plan. A dry run ends here, and so does a pass that would exceed a limit.
     let began = Instant::now();
     let plan = Box::pin(plan::plan(&pass)).await?;
-    let times = (!is_partial && totals.files >= LARGE_LISTING).then(|| times(duration + began.elapsed()));
+    let times = (!is_partial && totals.files >= LARGE_LISTING).then(|| pass_times(duration + began.elapsed()));
     if run.job.dry_run || plan.stopped_by.is_some() {
         ownership.check_plan(plan.intent).await?;
         return Ok(CopyReport { times, ..Box::pin(record::plan_only(&pass, last_pass, plan)).await? });
     }
 
+    // Claim the target, and carry out the plan.
     let permit = ownership.claim(plan.intent).await?;
     let apply = |writer| write_and_remove(run, writer, permit, plan, has_begun);
     let applied = Writer::run(run, &pass, None, apply).await?;
@@ -102,19 +105,23 @@ async fn after_listing(
         return Ok(CopyReport { times, ..Box::pin(record::check(&pass, applied.changes)).await? });
     }
 
+    // Verify the target, and record the result.
     let has_steps = has_begun || applied.has_written || applied.has_removals;
     let is_complete = !applied.has_failures && applied.stopped_by.is_none();
     let proof = Box::pin(prove::prove(&pass, last_pass, has_steps, is_complete)).await?;
     Ok(CopyReport { times, ..Box::pin(record::record(&pass, last_pass, applied, proof, earlier)).await? })
 }
 
-/// Reports how long it took to compare both ends. A cutover derives from this its deadline, and its estimate of how
-/// long writers must stop.
-fn times(comparing: Duration) -> PassTimes {
+/// Converts the time taken to compare both ends into the report's form, rounded up to seconds. A cutover uses it to set
+/// its deadline, and to estimate how long writers must stop.
+fn pass_times(comparing: Duration) -> PassTimes {
     PassTimes { comparing_seconds: comparing.as_secs() + 1 }
 }
 
-/// The stages that change the target. Removals come after the writes, so that an interrupted pass has lost nothing.
+/// Runs the stages that change the target: first the writes, then the removals, so that an interrupted pass has lost
+/// nothing.
+///
+/// `has_begun` says that files were already written during the listing.
 async fn write_and_remove(
     run: &Run,
     writer: Arc<Writer>,
@@ -127,17 +134,21 @@ async fn write_and_remove(
     let commits = Box::pin(write::write(&writer, permit, &plan, (!has_begun).then_some(&run.top_modes))).await?;
     let restores = Box::pin(archived::restore(pass, &run.ctx.restored)).await?;
     let has_written = pass.steps.writes.has_more_than(0)?;
+    // Count both the late removals (`false`) and the early ones (`true`), which clear the way for writes.
     let has_removals = pass.steps.has_removals(false)? || pass.steps.has_removals(true)?;
     let mut files = pass.blocking(|pass| pass.listing.store_report(&pass.blocks)).await?;
     write::check_vanished(pass, files.count(FileReason::Vanished)).await?;
 
-    // A file that only seemed renamed is a removal after all, and may take the pass over its limit.
+    // A planned rename whose contents turned out to differ is an addition plus a removal, which may take the pass over
+    // its limit on removals.
     let wrong_pairs = pass.steps.wrong_pairs()?;
     let mut planned = plan.changes;
     planned.removed += wrong_pairs;
     planned.added += wrong_pairs;
     let stopped_by = plan::breaks_rules(job, &planned).then_some(Limit::DeletionsAfterCopying);
     if stopped_by.is_some() {
+        // The old files stay, so do not write the markers (such as `_SUCCESS`) that would declare their directories
+        // complete.
         commits.late_markers.iter().flatten().try_for_each(|path| commits::withhold_marker(pass, path))?;
     } else {
         // Remove nothing if a file has failed. The failed file may be a renamed one, whose only copy is under the old
@@ -148,6 +159,7 @@ async fn write_and_remove(
         } else {
             commits.wait_for_readers().await;
         }
+        // Do the late removals, and then write the markers that had to wait for them.
         Box::pin(remove::remove(pass, permit, false)).await?;
         if !pass.tables.is_empty() {
             Box::pin(commits::write(&writer, &commits.late_markers)).await?;
@@ -158,12 +170,14 @@ async fn write_and_remove(
     Ok(Applied { changes, restores, stopped_by, has_written, has_removals, has_failures: files.failed > 0 })
 }
 
-/// Returns the changes that the pass has counted, completed with the counts that only the plan has and with a relay's
-/// traffic.
+/// Returns the changes to report for a pass: the counts of what it did, plus the counts that only the plan knows, plus
+/// the bytes that a relay sent and saved.
 fn changes_made(pass: &Pass, planned: Changes, stopped_by: Option<Limit>) -> Changes {
     let Changes { previous_files, vacuumed, doubtful, foreign_in_tables, stopped_tables, .. } = planned;
     let mut changes =
         Changes { previous_files, vacuumed, doubtful, foreign_in_tables, stopped_tables, ..*pass.tally() };
+    // Report the planned removals if a limit prevented them, or if this is a new copy, where they are counted against
+    // the previous copy.
     if stopped_by.is_some() || !pass.job.mode.is_in_place() {
         changes.removed = planned.removed;
         changes.removed_foreign = planned.removed_foreign;

@@ -25,7 +25,7 @@ use super::state::verbatim;
 use crate::TransferError;
 use crate::gate::Intent;
 
-/// The sums of a plan, whose steps are in [`Pass::steps`].
+/// The totals of a plan. Its individual steps are in [`Pass::steps`].
 pub(super) struct Plan {
     pub(super) changes: Changes,
     pub(super) traffic: Traffic,
@@ -50,6 +50,7 @@ pub(super) async fn plan(pass: &Arc<Pass>) -> Result<Plan, TransferError> {
 
     let tables = source_tables.clone();
     let (mut changes, traffic) = pass.blocking(move |pass| planner::plan(pass, &tables)).await?;
+    // Read files where the listings alone cannot tell who wrote them, or whether a removal from a table is routine.
     changes.taken_over = changes.taken_over.saturating_sub(Box::pin(foreign::find_equal(pass)).await?);
     changes.replaced_foreign += Box::pin(foreign::find_changed(pass)).await?;
     Box::pin(vacuum::excuse(pass, source_tables, &mut changes)).await?;
@@ -64,12 +65,13 @@ pub(super) async fn plan(pass: &Arc<Pass>) -> Result<Plan, TransferError> {
     let stopped_by = if breaks_rules(job, &changes) {
         Some(Limit::Deletions)
     } else {
-        job.max_bytes.filter(|max| changes.bytes + changes.compared_bytes > *max).map(|_| Limit::Bytes)
+        job.max_bytes.is_some_and(|max| changes.bytes + changes.compared_bytes > max).then_some(Limit::Bytes)
     };
     Ok(Plan { changes, traffic, stopped_by, intent: intent(pass, stopped_by)? })
 }
 
-/// The tables that have entries at the source. Only a mirror cares about them.
+/// Returns the tables (Delta Lake, Iceberg, ...) that have entries at the source. The result is empty unless the job is
+/// a mirror.
 fn source_tables(pass: &Pass) -> Result<Tables, TransferError> {
     if pass.job.mode.rules().is_some() { Tables::present_in(&pass.listing) } else { Ok(Tables::default()) }
 }
@@ -87,10 +89,11 @@ pub(super) async fn check_storage_class(pass: &Pass) -> Result<(), TransferError
     }
 }
 
-/// What the planned pass will do to its target, which determines the checks that the gate runs.
+/// Returns what the planned pass will do to its target. This determines which ownership checks must succeed first.
 fn intent(pass: &Pass, stopped_by: Option<Limit>) -> Result<Intent, TransferError> {
     let Pass { job, steps, .. } = pass;
-    // A first pass is never idle, because it claims the target for the dataset even if the source is empty.
+    // A pass is idle if it has nothing to write, save or remove (early or late), and no owners or locks to set. A first
+    // pass is never idle, because it claims the target for the dataset even if the source is empty.
     let is_idle = !matches!(job.mode, Mode::Mirror { previous: None, .. })
         && !job.options.keeps_more_than_version()
         && steps.retained(None)?.is_empty()

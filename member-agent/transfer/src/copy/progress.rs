@@ -12,7 +12,7 @@ use tokio::sync::watch;
 /// A source of the current time.
 pub type Clock = Arc<dyn Fn() -> jiff::Timestamp + Send + Sync>;
 
-/// Rate sampling interval.
+/// The least time between two samples of the transfer rate.
 const SAMPLE_SECONDS: f64 = 0.2;
 /// Time constant of the rate's exponential moving average.
 const RATE_SECONDS: f64 = 5.0;
@@ -34,13 +34,13 @@ pub enum Phase {
 /// A copy's progress.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Progress {
-    /// What it is doing.
+    /// What the copy is doing now.
     pub phase: Phase,
-    /// Files and links that are done, also by earlier runs.
+    /// Files and links that are done, including those of earlier runs.
     pub files_done: u64,
     /// Files and links of the source.
     pub files_total: u64,
-    /// Bytes that are done, also by earlier runs.
+    /// Bytes that are done, including those of earlier runs.
     pub bytes_done: u64,
     /// Bytes of the source.
     pub bytes_total: u64,
@@ -64,6 +64,7 @@ pub(crate) struct Meter {
     clock: Clock,
     /// Bytes read from the source by this run.
     pub(crate) copied: AtomicU64,
+    /// Bytes that an earlier run or pass has copied.
     pub(crate) reused: AtomicU64,
     pub(crate) parts_reused: AtomicU64,
     /// The size of the parts that `parts_reused` counts.
@@ -77,6 +78,7 @@ pub(crate) struct Meter {
     /// The listed bytes that have turned out to be the targets of symlinks.
     of_links: AtomicU64,
     tally: Mutex<Changes>,
+    /// The time of the last rate sample, and the value of `copied` at that time.
     sample: Mutex<Option<(jiff::Timestamp, u64)>>,
 }
 
@@ -99,6 +101,7 @@ impl Meter {
         }
     }
 
+    /// Publishes the new phase, and clears the bottleneck of the previous one.
     pub(crate) fn phase(&self, phase: Phase) {
         self.sender.send_modify(|progress| {
             progress.phase = phase;
@@ -113,6 +116,7 @@ impl Meter {
         });
     }
 
+    /// Publishes how many machines are copying; `None` if this one works alone.
     pub(crate) fn nodes(&self, nodes: Option<u32>) {
         self.sender.send_modify(|progress| progress.nodes = nodes);
     }
@@ -122,6 +126,7 @@ impl Meter {
         self.sender.send_modify(|progress| progress.skipped = skipped);
     }
 
+    /// Publishes the target's error while the copy waits for the target to come back. `None` ends the outage.
     pub(crate) fn outage(&self, error: Option<String>) {
         self.sender.send_modify(|progress| progress.outage = error);
     }
@@ -141,7 +146,7 @@ impl Meter {
         });
     }
 
-    /// Counts files and bytes as done that an earlier run or pass has copied.
+    /// Adds to the progress the files and bytes that an earlier run or pass has already copied.
     pub(crate) fn reused(&self, files: u64, bytes: u64) {
         self.reused.fetch_add(bytes, Ordering::Relaxed);
         self.add(files, bytes);
@@ -160,15 +165,18 @@ impl Meter {
         self.written.load(Ordering::Relaxed).saturating_sub(self.resumed.load(Ordering::Relaxed) + wire_bytes)
     }
 
+    /// Counts bytes that this run has copied, without counting a file as finished.
     pub(crate) fn copied(&self, bytes: u64) {
         self.files_copied(0, bytes);
     }
 
+    /// Counts files and bytes that this run has copied.
     pub(crate) fn files_copied(&self, files: u64, bytes: u64) {
         self.copied.fetch_add(bytes, Ordering::Relaxed);
         self.add(files, bytes);
     }
 
+    /// Counts bytes as done that were taken from the previous copy instead of the source.
     pub(crate) fn unchanged(&self, bytes: u64) {
         self.unchanged.fetch_add(bytes, Ordering::Relaxed);
         self.add(0, bytes);

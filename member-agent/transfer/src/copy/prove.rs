@@ -24,12 +24,14 @@ use crate::records::listing::kept::Manifests;
 pub(super) struct Proof {
     pub(super) at_target: Listing,
     pub(super) verified: Verified,
-    /// The account of the pass, in which only the target's entries have been counted so far.
+    /// The counts of entries by class. So far they cover only the target's entries.
     pub(super) account: Account,
 }
 
-/// Verifies the target, and builds its manifest. The target is listed again only if the pass `has_steps` that changed
-/// it. If the pass `is_complete`, the manifest has only what the source has.
+/// Verifies the target, and builds its manifest.
+///
+/// `has_steps` says that the pass changed the target, which is then listed again. `is_complete` says that nothing
+/// failed or was stopped; the manifest then has only what the source has.
 pub(super) async fn prove(
     pass: &Arc<Pass>,
     last_pass: Option<Manifests>,
@@ -37,9 +39,10 @@ pub(super) async fn prove(
     is_complete: bool,
 ) -> Result<Proof, TransferError> {
     pass.meter.phase(Phase::Verifying);
-    let at_target = if has_steps { Box::pin(after_steps(pass)).await? } else { pass.at_target.clone() };
+    let at_target = if has_steps { Box::pin(list_after_steps(pass)).await? } else { pass.at_target.clone() };
     pass.blocking(move |pass| {
         let verified = verify::manifest(pass, last_pass, &at_target, is_complete)?;
+        // Forget the recorded intents to write paths that turn out not to exist at the target.
         pass.journal.retain_intents(&pass.job.id, |path| !matches!(at_target.get(path), Ok(None)))?;
         let account = account::begin(pass, &at_target, &verified.unsettled)?;
         Ok(Proof { at_target, verified, account })
@@ -47,9 +50,11 @@ pub(super) async fn prove(
     .await
 }
 
-/// Lists the target after the steps of the pass are done.
-async fn after_steps(pass: &Arc<Pass>) -> Result<Listing, TransferError> {
+/// Returns an up-to-date listing of the target after the pass has changed it. A mirror looks up only the changed paths
+/// where that is enough; otherwise the whole target is listed.
+async fn list_after_steps(pass: &Arc<Pass>) -> Result<Listing, TransferError> {
     let file = listing_file(&pass.journal, &pass.job.id, "after");
+    // `None` means that a step involves a directory marker, which a lookup cannot show.
     let paths = pass.blocking(|pass| {
         let paths = pass.steps.paths(MAX_LOOKUPS + 1)?;
         if !pass.target.capabilities().has_directories() {
@@ -77,5 +82,6 @@ fn involves_marker(pass: &Pass, path: &RelativePath) -> Result<bool, TransferErr
     let has_marker = pass.at_target.get(path)?.is_some_and(|row| row.entry.is_directory() && !row.tag.0.is_empty());
     let wanted = pass.steps.writes.get(path)?.filter(|row| row.entry.is_directory());
     let Some(wanted) = wanted else { return Ok(has_marker) };
+    // Writing a directory creates a marker if the directory has a mode of its own or is empty.
     Ok(has_marker || wanted.entry != Entry::DIRECTORY || !pass.listing.has_children(path)?)
 }

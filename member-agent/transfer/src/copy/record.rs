@@ -35,7 +35,8 @@ pub(super) struct Applied {
     pub(super) has_failures: bool,
 }
 
-/// Ends a dry run, or a pass that a limit has stopped before its planned steps.
+/// Builds the report of a pass that carries out no plan: a dry run, or a pass that a limit has stopped. Its listings
+/// are kept for the next pass.
 pub(super) async fn plan_only(
     pass: &Arc<Pass>,
     last_pass: Option<Manifests>,
@@ -49,7 +50,8 @@ pub(super) async fn plan_only(
     Ok(CopyReport { traffic: Some(Traffic { relayed_percent, ..traffic }), ..report })
 }
 
-/// Ends a check, which makes no manifest.
+/// Finishes a check: restores the modes of repaired directories, builds the report, and adds which kept versions are
+/// still complete. A check builds no manifest.
 pub(super) async fn check(pass: &Arc<Pass>, changes: Changes) -> Result<CopyReport, TransferError> {
     if !pass.job.is_read_only() {
         directories::restrict(pass).await?;
@@ -76,15 +78,17 @@ pub(super) async fn record(
         report.files = pass.blocking(|pass| pass.listing.store_report(&pass.blocks)).await?;
     }
 
-    // The account is finished only now, because a lock that cannot be set fails its object.
+    // Include the work of interrupted runs.
     if stopped_by.is_none() {
         report.changes.add_earlier_runs(earlier);
     }
+    // Count the entries by class only now, because an object whose lock cannot be set counts as failed.
     let listed = at_target.clone();
     report = pass.blocking(move |pass| account::finish(pass, &listed, account, report)).await?;
     if job.names_changes {
         report.files = pass.blocking(|pass| pass.listing.store_report_with_changes(&pass.blocks)).await?;
     }
+    // If the target has changed, find out which of its earlier versions are still complete.
     if has_written || matches!(job.mode, Mode::Mirror { previous, .. } if previous != Some(report.root)) {
         Box::pin(check_kept(pass, Some(report.root), &mut report)).await?;
     }
@@ -110,8 +114,10 @@ fn warn_unless_kept(kept: Result<(), TransferError>) {
     }
 }
 
-/// Finds out which kept versions are still complete, given `root`, the manifest of the target. It also notes whether
-/// the pass has written a file with the same path, size and time as a kept one, but with other contents.
+/// Adds to the report which of the earlier versions that the target keeps are still complete. `root` is the target's
+/// current manifest.
+///
+/// Also sets `has_rewrites` if the pass wrote a file with the path, size and time of a kept file but other contents.
 async fn check_kept(pass: &Pass, root: Option<Root>, report: &mut CopyReport) -> Result<(), TransferError> {
     let (job, Some((keeper, root))) = (&pass.job, pass.keeper.as_ref().zip(root)) else { return Ok(()) };
     let stored = keeper.list().await?;
@@ -142,6 +148,7 @@ fn report(
 ) -> Result<CopyReport, TransferError> {
     let Built { root, totals } = match manifest {
         Some((tree, _)) => tree,
+        // Store and use the manifest of an empty tree.
         None => TreeBuilder::new(|_, bytes: Vec<u8>| pass.blocks.put(&bytes).map(drop)).finish().map_err(built)?,
     };
     let meter = &pass.meter;
@@ -187,6 +194,7 @@ fn has_rewrites(pass: &Pass, root: Root) -> bool {
     let Mode::Mirror { previous: Some(previous), .. } = pass.job.mode else { return false };
     // A pass that reads all files, or copies a known version, gives files their digests without replacing them.
     let adds_digests = pass.job.rereads() || pass.job.source_root.is_some();
+    // Stop at the first file that differs only in its digest, or in its digest and mode.
     let compared = diff(previous, root, &pass.blocks.getter(), &mut |difference| match difference.change {
         Change::Changed { before, after, what }
             if matches!(what[..], [Aspect::Digest] | [Aspect::Digest, Aspect::Mode])
@@ -200,7 +208,9 @@ fn has_rewrites(pass: &Pass, root: Root) -> bool {
     compared != Ok(ControlFlow::Continue(()))
 }
 
-/// Records a mirror's new version, or makes a whole new copy visible.
+/// Makes the result of a pass permanent: records a mirror's new version, or makes a complete new copy visible.
+///
+/// An incomplete new copy stays uncommitted. If the job does not report failures, an incomplete pass is an error.
 async fn commit(pass: &Arc<Pass>, report: &CopyReport) -> Result<(), TransferError> {
     let Pass { job, journal, target, .. } = &**pass;
     if !report.is_complete() && !job.reports_failures {
@@ -219,8 +229,8 @@ async fn commit(pass: &Arc<Pass>, report: &CopyReport) -> Result<(), TransferErr
     if !report.is_complete() {
         return Ok(());
     }
-    // A manifest from a scan may have digests for only some files. Each of those digests was already compared when its
-    // file was read.
+    // The copy must have the expected root. The exception is a manifest that lacks some digests, whose root cannot
+    // match. The digests that it does have were compared when their files were read.
     if let Some(expected) = job.source_root.filter(|root| *root != report.root && Some(*root) != report.listed_root)
         && !lacks_digests(expected, &pass.blocks).await?
     {
@@ -228,6 +238,7 @@ async fn commit(pass: &Arc<Pass>, report: &CopyReport) -> Result<(), TransferErr
     }
     directories::restrict(pass).await?;
     let json = serde_json::to_string(report).map_err(|error| TransferError::Build { why: error.to_string() })?;
+    // Store the report before committing, so that a run that is killed in between can still return it.
     journal.set_stage(&job.id, &Stage::Committing(json.clone()))?;
     target.commit().await?;
     journal.set_stage(&job.id, &Stage::Done(json))?;

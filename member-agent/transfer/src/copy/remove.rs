@@ -24,12 +24,16 @@ use crate::records::table_formats::{HUDI, Role, hudi_request};
 pub(super) const REMOVED: &str = "Fluvial did not write it, and the source lacks it";
 pub(super) const EDITED: &str = "it left the source, but somebody has changed it at the target, so it stays";
 
-/// Carries out the planned removals: the `early` ones, which writes wait for, or the others.
+/// Carries out the planned removals. `early` selects those that must precede the writes; otherwise those that follow
+/// them.
+///
+/// Commit files of tables go first, and a directory goes after its contents.
 pub(super) async fn remove(pass: &Arc<Pass>, permit: &Permit, early: bool) -> Result<(), TransferError> {
     if !pass.tables.is_empty() {
         Box::pin(remove_commits(pass, permit, if early { Which::Early } else { Which::Late })).await?;
     }
-    // Entries that no listing can hold are removed first, so that the directories around them become empty.
+    // Remove special files and other entries without a row in the listing first, so that their directories become
+    // empty.
     Box::pin(remove_unlisted(pass, early)).await?;
     let mut before = None;
     loop {
@@ -46,6 +50,7 @@ pub(super) async fn remove(pass: &Arc<Pass>, permit: &Permit, early: bool) -> Re
                 files.push(remove_one(pass, target_row, is_renamed))
             }
         }
+        // Remove the files concurrently, and journal their count, so that it is reported even after an interruption.
         let removed_before = pass.tally().removed;
         let mut gone: Vec<_> = stream::iter(files).buffer_unordered(pass.job.streams).try_collect().await?;
         let work = Changes { removed: pass.tally().removed - removed_before, ..Changes::default() };
@@ -57,7 +62,7 @@ pub(super) async fn remove(pass: &Arc<Pass>, permit: &Permit, early: bool) -> Re
     }
 }
 
-/// Removes the entries that no listing can hold, such as special files.
+/// Carries out the early or the late removals of entries that have no row in the listing, such as special files.
 async fn remove_unlisted(pass: &Arc<Pass>, early: bool) -> Result<(), TransferError> {
     let mut page = pass.steps.unlisted(early, "")?;
     while let Some(last) = page.last() {
@@ -68,7 +73,8 @@ async fn remove_unlisted(pass: &Arc<Pass>, early: bool) -> Result<(), TransferEr
     Ok(())
 }
 
-/// Removes one entry that no listing can hold, and reports the outcome. Only a transient error fails the pass.
+/// Removes one entry that has no row in the listing, such as a special file, and reports the outcome. Only a transient
+/// error fails the pass.
 async fn remove_one_unlisted(pass: &Pass, entry: &ReportedFile) -> Result<(), TransferError> {
     let (reason, message) = match pass.target.remove_unlisted(entry).await {
         Ok(()) => {
@@ -79,16 +85,16 @@ async fn remove_one_unlisted(pass: &Pass, entry: &ReportedFile) -> Result<(), Tr
         Err(error) if error.is_transient() => return Err(error),
         Err(error) => (FileReason::Foreign, format!("{REMOVED}, but it cannot be removed: {}", chain(&error))),
     };
-    // Do not replace an existing row. It belongs to a source's directory of the same name, and tells the user more.
+    // Keep an existing row of the report. It is about the source's directory of the same name, and tells the user more.
     if pass.listing.reason_of(&entry.path)?.is_none() {
         pass.listing.report(&ReportedFile::new(&entry.path, reason, message))?;
     }
     Ok(())
 }
 
-/// Undoes the writes that were made during the listing, for files that the complete listing has in another version or
-/// not at all. That happens if an object turns out to have the name of a directory, and in a table that is being
-/// written.
+/// Undoes the writes made during the listing whose files the complete listing lacks or has in another version.
+///
+/// That happens if an object turns out to have the name of a directory, and in a table that is being written.
 pub(super) async fn take_back_outdated(pass: &Arc<Pass>, _: &Permit) -> Result<(), TransferError> {
     loop {
         let page = pass.blocking(|pass| pass.steps.outdated_ahead()).await?;
@@ -98,7 +104,7 @@ pub(super) async fn take_back_outdated(pass: &Arc<Pass>, _: &Permit) -> Result<(
         let mut unwanted = Vec::new();
         for path in &page {
             pass.steps.hand_back(path)?;
-            // The planned write replaces a file that the source still has.
+            // Remove the file only if the source no longer has it. Otherwise the planned write replaces it.
             if pass.steps.writes.get(path)?.is_none_or(|row| row.entry.is_directory()) {
                 unwanted.push(path.clone());
             }
@@ -123,7 +129,8 @@ async fn forget(pass: &Arc<Pass>, gone: Vec<RelativePath>) -> Result<(), Transfe
     pass.blocking(forget).await
 }
 
-/// Calls `each` with every file whose removal is planned before the writes (`early`), or after them.
+/// Calls `each` with the target's row of every file whose removal is planned. `early` selects the removals before the
+/// writes; otherwise those after them.
 pub(super) fn for_files(
     pass: &Pass,
     early: bool,
@@ -132,10 +139,9 @@ pub(super) fn for_files(
     let mut page = pass.steps.removals(early, None)?;
     while let Some(last) = page.last() {
         for PlannedRemoval { path, .. } in &page {
-            pass.at_target
-                .get(path)?
-                .filter(|target_row| !target_row.entry.is_directory())
-                .map_or(Ok(()), &mut each)?;
+            if let Some(target_row) = pass.at_target.get(path)?.filter(|target_row| !target_row.entry.is_directory()) {
+                each(target_row)?;
+            }
         }
         page = pass.steps.removals(early, Some(&last.path))?;
     }
@@ -153,16 +159,19 @@ pub(super) fn advance(pass: &Pass) -> Result<(), TransferError> {
     })
 }
 
-/// A part of the planned removals.
+/// Selects some of the planned removals.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Which {
+    /// The removals before the writes.
     Early,
+    /// The removals after the writes.
     Late,
     /// The late removals of files that Fluvial did not write.
     Foreign,
 }
 
-/// Orders the commit files among some removals into groups that are removed one after the other.
+/// Returns the commit files among the removals that `which` selects, in groups. Each group must be removed completely
+/// before the next, so that readers always see a valid table.
 fn commit_waves(pass: &Pass, which: Which) -> Result<Waves, TransferError> {
     let mut commits = Vec::new();
     let mut hudi_state_files = Vec::new();
@@ -201,7 +210,8 @@ fn commit_waves(pass: &Pass, which: Which) -> Result<Waves, TransferError> {
     Ok([vec![hudi_state_files], order::to_remove(commits, |commit| newest(&commit.table))].concat())
 }
 
-/// Removes the commit files among the planned removals. If a table keeps one of them, it keeps all its other files too.
+/// Removes the tables' commit files among the removals that `which` selects. If the target refuses to remove a commit,
+/// the other removals from its table are left to a later pass.
 pub(super) async fn remove_commits(pass: &Arc<Pass>, permit: &Permit, which: Which) -> Result<(), TransferError> {
     let mut blocked_tables = HashSet::new();
     let early = which == Which::Early;
@@ -224,6 +234,7 @@ pub(super) async fn remove_commits(pass: &Arc<Pass>, permit: &Permit, which: Whi
     if blocked_tables.is_empty() {
         return Ok(());
     }
+    // A commit that stays may still name the table's other files, so keep those too.
     let hold_back = move |pass: &Pass| {
         for_files(pass, early, |target_row| {
             if pass.tables.around(&target_row.path).any(|table| blocked_tables.contains(table)) {
@@ -236,7 +247,8 @@ pub(super) async fn remove_commits(pass: &Arc<Pass>, permit: &Permit, which: Whi
     pass.blocking(hold_back).await
 }
 
-/// Removes files earlier than planned. They also leave the target's listing, so that later steps do not expect them.
+/// Removes `files` from the target now, ahead of the planned order. They are also dropped from the target's listing and
+/// the journal, so that later steps do not expect them.
 pub(super) async fn withdraw(pass: &Arc<Pass>, _: &Permit, files: &[Listed]) -> Result<(), TransferError> {
     let mut removals = Vec::new();
     for target_row in files {
@@ -252,8 +264,8 @@ pub(super) async fn withdraw(pass: &Arc<Pass>, _: &Permit, files: &[Listed]) -> 
 /// uploads that this pass continues stay.
 pub(super) async fn remove_leftovers(pass: &Pass) -> Result<(), TransferError> {
     let Pass { job, journal, target, .. } = pass;
-    // A sync that removes nothing is skipped. It may share its target with another sync, whose temporary files cannot
-    // be told from abandoned ones at the start of a pass.
+    // Only folders that are updated in place are cleaned. A `--no-delete` sync is skipped: it may share its target with
+    // another sync, whose temporary files look just like abandoned ones.
     if !job.mode.is_in_place() || job.mode.removes_nothing() || !target.capabilities().has_directories() {
         return Ok(());
     }
@@ -264,7 +276,10 @@ pub(super) async fn remove_leftovers(pass: &Pass) -> Result<(), TransferError> {
     target.remove_leftovers().await
 }
 
-/// Removes one entry. Returns its path if the journal should forget the entry.
+/// Removes one entry from the target, unless somebody has changed it or it must stay. Returns its path if the journal
+/// should forget the entry, and `None` if a later pass must try again.
+///
+/// With `is_renamed`, the contents live on under a new name, so the removal is not counted.
 async fn remove_one(
     pass: &Arc<Pass>,
     target_row: Listed,
@@ -277,6 +292,8 @@ async fn remove_one(
         if pass.steps.keeps_below(&path)? {
             return Ok(None);
         }
+        // There is nothing to remove if the directory is only implied by its keys, or if its marker object is removed
+        // as a key of its own.
         if target_row.tag.0.is_empty() || verbatim::handles_marker(pass, &path)? {
             return Ok(Some(path));
         }
@@ -284,6 +301,8 @@ async fn remove_one(
         pass.report(&path, FileReason::Foreign, EDITED)?;
         return Ok(Some(path));
     }
+
+    // Save the file for the kept versions, and then remove it.
     let removal = async {
         pass.set_aside(&path, None, Method::Link).await?;
         if target_row.entry.is_directory() {
@@ -296,12 +315,14 @@ async fn remove_one(
         pass.steps.keep(&path)?;
         return pass.report_refusal(&path, error).await.map(|()| None);
     }
+
+    // Count and report only the files whose contents are gone.
     if target_row.entry.is_directory() || is_renamed {
         return Ok(Some(path));
     }
     if pass.steps.owner(&path)? == Owner::Other {
         pass.tally().removed_foreign += 1;
-        // Do not replace an existing row. It belongs to the source's entry that takes this path, and tells the user
+        // Keep an existing row of the report. It is about the source's entry that takes this path, and tells the user
         // more.
         if pass.listing.reported(&path)?.is_none() {
             pass.report(&path, FileReason::Removed, REMOVED)?;
@@ -313,13 +334,17 @@ async fn remove_one(
     Ok(Some(path))
 }
 
-/// Whether a file at the target still has the contents that the journal records.
+/// Whether a file at the target still has the contents that Fluvial wrote. The file is read only if its tag has
+/// changed.
+///
+/// Also true if the file is gone, has no record in the journal, or is part of a new copy. False if it is unreadable.
 pub(super) async fn is_as_written(pass: &Arc<Pass>, target_row: &Listed) -> Result<bool, TransferError> {
     let Pass { job, journal, target, .. } = &**pass;
     let done = journal.done_file(&job.id, &target_row.path)?;
     let Some(done) = done.filter(|done| job.mode.is_in_place() && done.target_tag != target_row.tag) else {
         return Ok(true);
     };
+    // Fluvial has begun to write this path again, which explains the changed tag.
     if journal.has_intent(&job.id, &target_row.path)? {
         return Ok(true);
     }

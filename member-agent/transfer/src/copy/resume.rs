@@ -12,14 +12,16 @@ use crate::records::journal::Stage;
 pub(super) enum Resume {
     /// The copy is complete: return its report again.
     Done(Box<CopyReport>),
-    /// The last run was killed after the commit: record it, with the report as JSON.
+    /// The last run was killed after its commit, so only the journal must be updated. Holds the report, parsed and as
+    /// JSON.
     Committed(Box<CopyReport>, String),
     /// The job is new.
     Start,
     /// The files that the job wrote are gone, so it starts again.
     Restart,
-    /// The job was complete, but its target is now on another server.
+    /// The job was complete, but its target is now on another server, so it runs another pass.
     Reopen,
+    /// The copy is unfinished, and continues where it stopped.
     Continue,
 }
 
@@ -42,6 +44,7 @@ pub(super) fn decide(
     match (stage, target) {
         (_, TargetState::Absent) => Ok(Resume::Restart),
         (Stage::Done(json), _) => {
+            // The stored report is valid only if the target is still on the same server.
             match parse(&json).filter(|report| report.server.as_ref().is_none_or(|server| *server == job.server())) {
                 Some(report) => Ok(Resume::Done(report)),
                 None if target == TargetState::Partial => Ok(Resume::Reopen),

@@ -22,7 +22,7 @@ use crate::records::journal::{Done, DoneFile, Stage};
 use crate::records::listing::PAGE;
 use crate::{BlockStore, Journal, Location, TransferError};
 
-/// The relation of one pass to the earlier copies at its target.
+/// What one pass inherits from the earlier copies at its target, and publishes for later ones.
 pub(super) struct Succession {
     records: Records,
     journal: Journal,
@@ -30,14 +30,18 @@ pub(super) struct Succession {
     own: Mirror,
     /// The jobs of this agent whose files the pass inherits.
     earlier_jobs: Vec<Mirror>,
-    /// The sources whose published files it inherits, the most recent last.
+    /// The sources whose published lists of files the pass inherits, the most recent last.
     earlier_sources: Vec<String>,
-    /// The claim whose description is read if its owner has published no files.
+    /// The claim of an earlier copy. If that copy has published no list of files, they are read from the manifest in
+    /// its description.
     described: Option<Claim>,
 }
 
 impl Succession {
-    /// Checks the disk and the claim of a sync between locations, and finds what it inherits. `None` for other work.
+    /// Checks that the target is on the expected disk and that its claim (its record of ownership) allows this sync.
+    /// Then finds the earlier copies whose files the sync inherits.
+    ///
+    /// Returns `None` unless the job is a sync between locations, which are folders or URIs.
     pub(super) async fn find(job: &CopyJob, gate: &Gate, journal: &Journal) -> Result<Option<Self>, TransferError> {
         let Some(records) = gate.of_location() else { return Ok(None) };
         let token = &records.token;
@@ -60,6 +64,7 @@ impl Succession {
         own.is_published =
             earlier_jobs.contains(&own) && stored.as_ref().is_some_and(|stored| token.has_source_in(stored));
 
+        // Choose the jobs of this agent to inherit from.
         let is_same_copy =
             |mirror: &Mirror| mirror.copy == own.copy || (token.claim.is_plain() && mirror.source == own.source);
         // Whether the pass inherits the files of every source that has written here, rather than only those of its own.
@@ -77,6 +82,7 @@ impl Succession {
             earlier_jobs.iter().find(|earlier| earlier.job == job.id).map(|earlier| earlier.source.clone());
         earlier_jobs.retain(|earlier| earlier.job != job.id && (replaces || is_same_copy(earlier)));
 
+        // Choose the sources named in the claim whose files must be read from the Storage.
         let mut earlier_sources = Vec::new();
         let mut described = None;
         if let Some(stored_claim) = stored {
@@ -116,6 +122,7 @@ impl Succession {
         blocking(move || call(&journal, &job)).await
     }
 
+    /// Deletes all records of `job` from the journal.
     async fn forget(&self, job: &str) -> Result<(), TransferError> {
         self.in_journal(job, |journal, job| journal.forget(job, false)).await
     }
@@ -128,11 +135,13 @@ impl Succession {
         self.in_journal(to, move |journal, to| journal.copy_files(&from, to, is_same_source)).await
     }
 
+    /// Whether the pass has any earlier copy whose files it takes over.
     pub(super) fn inherits(&self) -> bool {
         !self.earlier_jobs.is_empty() || !self.earlier_sources.is_empty() || self.described.is_some()
     }
 
-    /// Enters the inherited files into the journal. A dry run that inherits any gets a job of its own.
+    /// Enters the files of the earlier copies into the job's journal. A dry run uses a temporary job for that, by
+    /// changing `job.id`, so that the real job's records stay untouched.
     pub(super) async fn inherit(&self, job: &mut CopyJob, blocks: &BlockStore) -> Result<(), TransferError> {
         if !self.journal.has_started(&job.id)? {
             // An earlier pass may have inherited files, and then stopped before it wrote anything.
@@ -146,12 +155,13 @@ impl Succession {
             self.forget(&job.id).await?;
             self.copy_files(&self.own.job, &job.id, &self.own.source).await?;
         }
-        // The inherited files make the listings of the job's last pass out of date. This stage keeps them from being
-        // used.
+        // The inherited files make the listings kept from the last pass out of date. The stage `Updating` prevents
+        // their reuse.
         self.journal.set_stage(&job.id, &Stage::Updating)?;
         for earlier in &self.earlier_jobs {
             self.copy_files(&earlier.job, &job.id, &earlier.source).await?;
         }
+        // Prefer the published lists of files. The description is read only if its source has no such list.
         let mut described = self.described.as_ref();
         for source in &self.earlier_sources {
             if unless_damaged(self.inherit_published(&job.id, source).await)? {
@@ -164,6 +174,7 @@ impl Succession {
         }
     }
 
+    /// Returns the id of the temporary job into which a dry run inherits files.
     fn job_of_plan(&self) -> String {
         format!("plan {}", self.own.job)
     }
@@ -185,8 +196,10 @@ impl Succession {
         self.forget(&scratch).await.and(read_result)
     }
 
-    /// Inherits the files of the manifest in the copy's description. Their rows get no tags, so each file is read
-    /// before it is trusted or removed.
+    /// Enters into the journal the files of the manifest in an earlier copy's newest description, which is stored in
+    /// the Storage.
+    ///
+    /// The records get no tags, so each file is read before it is trusted or removed.
     async fn inherit_described(&self, job: &str, claim: &Claim, blocks: &BlockStore) -> Result<(), TransferError> {
         let storage = &self.records.storage;
         let Some(series) = description::newest(storage, claim).await? else { return Ok(()) };
@@ -219,7 +232,10 @@ impl Succession {
         .await
     }
 
-    /// Makes the job the only owner of what it has inherited. Call it before the pass writes.
+    /// Makes this job the only owner of the inherited files by forgetting the earlier jobs, and remembers the target's
+    /// disk. Call it before the pass writes.
+    ///
+    /// If the pass `changes_files`, the published list of files is marked as out of date.
     pub(super) async fn confirm(&mut self, changes_files: bool) -> Result<(), TransferError> {
         if !self.journal.has_started(&self.own.job)? {
             self.journal.start(&self.own.job, &self.target.redacted(), None)?;
@@ -233,8 +249,9 @@ impl Succession {
         if self.own.is_published { Ok(()) } else { self.journal.record_mirror(&journal_key(&self.target), &self.own) }
     }
 
-    /// Stores the record of the job's files in the Storage. This is part of the pass, because a CI job may discard its
-    /// fleet as soon as the pass has ended.
+    /// Stores the list of the job's files in the Storage, unless it is current. A permanent error is only logged.
+    ///
+    /// This is part of the pass, because a CI job may discard its fleet as soon as the pass has ended.
     pub(super) async fn publish(&mut self) -> Result<(), TransferError> {
         if self.own.is_published || self.own.source.is_empty() || self.records.directory().is_none() {
             return Ok(());
@@ -256,7 +273,8 @@ impl Succession {
     }
 }
 
-/// Ignores a record that cannot be read. Its files then count as other people's, and stay.
+/// Logs a permanent error from reading an earlier copy's list of files, and returns the default value instead. Those
+/// files then count as other people's, and stay.
 fn unless_damaged<T: Default>(read: Result<T, TransferError>) -> Result<T, TransferError> {
     match read {
         Err(error) if !error.is_transient() => {

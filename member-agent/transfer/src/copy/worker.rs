@@ -33,7 +33,7 @@ use crate::{Access, TransferError};
 
 const PING_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A node's part in one copy.
+/// What a helping node needs in order to work on one copy.
 pub struct NodeJob {
     /// The copy's sources, in the order that the pass has them.
     pub sources: Vec<OpenMount>,
@@ -45,14 +45,15 @@ pub struct NodeJob {
     pub memory: u64,
 }
 
-/// Carries out `orders` until the stream ends, an order says stop, or the lease expires. Returns once no write is under
-/// way.
+/// Runs a helping node's side of a copy: carries out `orders` and sends `replies`, until the stream ends, an order says
+/// stop, or the lease expires. Returns once no write is under way.
 pub fn work(job: NodeJob, orders: BoxStream<'static, Order>, replies: mpsc::Sender<Reply>) -> BoxFuture<'static, ()> {
     async move {
         let Settings { streams, most_streams, part_size, mean_bytes, .. } = job.settings;
         let memory = job.memory;
         let source = job.sources.iter().map(|mount| End::of(&*mount.backend)).max().unwrap_or(End::Local);
         let flow = Flow::new(Limits { streams, most_streams, memory, part_size }, source, End::of(&*job.target));
+        // Check that both ends can be reached, and tell the pass whether this node is ready.
         let reached = tokio::select! {
             reached = reach(&job, &flow) => reached,
             () = replies.closed() => return,
@@ -67,6 +68,8 @@ pub fn work(job: NodeJob, orders: BoxStream<'static, Order>, replies: mpsc::Send
         let stopping = CancellationToken::new();
         let worker = Arc::new(Worker { job, flow, began, renewed, stopping });
         let _ = replies.try_send(Reply::Ready(memory));
+
+        // Serve orders, and meanwhile ping the pass to renew the lease.
         let serve = async {
             let why = worker.serve(orders, &replies).await;
             tracing::info!(to = worker.job.target.name(), why, "this node stops its part in a copy");
@@ -106,12 +109,13 @@ struct Worker {
     began: Instant,
     /// When the lease was last renewed, on the clock of [`Worker::now`].
     renewed: AtomicU64,
-    /// Ends all reads.
+    /// Cancelled on an order to stop, which aborts all reads.
     stopping: CancellationToken,
 }
 
-/// The outcome of a task whose read has failed.
-fn unread(error: TransferError) -> Outcome {
+/// Converts an error from reading the source into a task's outcome. A file that has changed or vanished is declined, so
+/// that the pass handles it.
+fn failed_read(error: TransferError) -> Outcome {
     match error {
         TransferError::Changed { .. } | TransferError::NotFound { .. } => Outcome::Declined,
         error => failed(error),
@@ -129,17 +133,20 @@ impl Worker {
         u64::try_from(self.began.elapsed().as_millis()).unwrap_or(u64::MAX)
     }
 
+    /// Returns the time after which this node must not begin a write, unless the pass renews its lease.
     fn lease_ends(&self) -> Instant {
         self.began + Duration::from_millis(self.renewed.load(Ordering::Relaxed)) + LEASE
     }
 
-    /// Processes orders, and returns the reason why it stopped.
+    /// Starts a task for each order and sends the answers, until the node must stop. Then aborts the remaining tasks,
+    /// and returns the reason for the log.
     async fn serve(
         self: &Arc<Self>,
         mut orders: BoxStream<'static, Order>,
         replies: &mpsc::Sender<Reply>,
     ) -> &'static str {
         let mut tasks = JoinSet::new();
+        // After an order to stop, this is the deadline for the tasks that are still writing.
         let mut stop_by = None::<Instant>;
         let why = loop {
             if stop_by.is_some_and(|deadline| tasks.is_empty() || deadline <= Instant::now()) {
@@ -148,6 +155,8 @@ impl Worker {
             if self.lease_ends() <= Instant::now() {
                 break "the cluster's agent has not renewed its lease";
             }
+            // Wait for a deadline, a finished task or an order. Only an answer to send leaves the `select!` with a
+            // value.
             let (number, outcome) = tokio::select! {
                 () = sleep_until(self.lease_ends().min(stop_by.unwrap_or_else(|| self.lease_ends()))) => continue,
                 Some(joined) = tasks.join_next() => match joined {
@@ -181,6 +190,7 @@ impl Worker {
         why
     }
 
+    /// Performs one transfer and returns its outcome. The `Err` of a transfer that has ended early is an outcome too.
     async fn carry_out(self: Arc<Self>, task: Task) -> Outcome {
         let done = match task {
             Task::File(task) => self.copy_file(task).await,
@@ -189,22 +199,24 @@ impl Worker {
         done.unwrap_or_else(|outcome| outcome)
     }
 
-    /// Runs the steps that precede a write. The task is returned unwritten if the node stops meanwhile, or if its lease
-    /// has ended.
+    /// Runs the `steps` that precede a write, and checks that the write may still begin. Fails with `Outcome::Returned`
+    /// if the node is stopped meanwhile or its lease has ended.
     async fn before_writing<T>(&self, steps: impl Future<Output = Result<T, Outcome>>) -> Result<T, Outcome> {
         let done = self.stopping.run_until_cancelled(steps).await.ok_or(Outcome::Returned)??;
         if Instant::now() < self.lease_ends() { Ok(done) } else { Err(Outcome::Returned) }
     }
 
+    /// Returns the source that has this file. The task is declined if its index is out of range.
     fn mount(&self, source: &SourceFile) -> Result<&OpenMount, Outcome> {
         self.job.sources.get(source.mount).ok_or(Outcome::Declined)
     }
 
+    /// Reads a range of a source's file. The task is declined if the file has changed, vanished or is too short.
     async fn read(&self, source: &SourceFile, offset: u64, length: u64) -> Result<Bytes, Outcome> {
         let mount = self.mount(source)?;
         let tag = Tag(source.tag.clone());
         let data =
-            mount.backend.read(&mount.below(&source.path), version(&tag), offset, length).await.map_err(unread)?;
+            mount.backend.read(&mount.below(&source.path), version(&tag), offset, length).await.map_err(failed_read)?;
         if data.len() as u64 == length { Ok(data) } else { Err(Outcome::Declined) }
     }
 
@@ -220,7 +232,7 @@ impl Worker {
         }
         let path = mount.below(&source.path);
         let tag = Tag(source.tag.clone());
-        match mount.backend.read_listed(&path, &tag, listed.size).await.map_err(unread)? {
+        match mount.backend.read_listed(&path, &tag, listed.size).await.map_err(failed_read)? {
             (_, attributes, data) if *is_described => Ok((listed, attributes, data)),
             (Entry::File(file), attributes, data) => Ok((file, attributes, data)),
             _ => Err(Outcome::Declined),

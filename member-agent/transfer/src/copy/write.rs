@@ -42,8 +42,10 @@ use crate::gate::Permit;
 use crate::records::journal::Stage;
 use crate::{Access, TransferError};
 
-/// Carries out the planned writes, apart from markers such as `_SUCCESS` that must wait for the removals. `top_modes`
-/// is `None` if the top directory was already created during the listing.
+/// Carries out the planned writes: first the data, then the commits of tables. The result holds the markers, such as
+/// `_SUCCESS`, that must wait for the removals.
+///
+/// `top_modes` is `None` if the top directory was already created during the listing.
 pub(super) async fn write(
     writer: &Arc<Writer>,
     permit: &Permit,
@@ -57,7 +59,7 @@ pub(super) async fn write(
     let commits = pass.blocking(Commits::plan).await?;
     Box::pin(commits.withdraw(pass, permit)).await?;
 
-    // Nodes are invited only for the work that the writes during the listing have left.
+    // Invite other nodes only for the remaining work, without what was written during the listing.
     let mut work = plan.traffic.written;
     work.bytes = work.bytes.saturating_sub(pass.tally().bytes);
     work.requests = work.requests.saturating_sub(pass.tally().added);
@@ -67,7 +69,8 @@ pub(super) async fn write(
     Ok(commits)
 }
 
-/// Shows what the plan leaves out, and records in the journal that a mirror is about to change.
+/// Publishes a summary of the skipped files in the progress. If a mirror has work to do, also marks it as updating in
+/// the journal.
 async fn record_start(pass: &Arc<Pass>, Plan { changes: planned, .. }: &Plan) -> Result<(), TransferError> {
     let job = &pass.job;
     if pass.listing.has_report()? {
@@ -83,7 +86,7 @@ async fn record_start(pass: &Arc<Pass>, Plan { changes: planned, .. }: &Plan) ->
     Ok(())
 }
 
-/// Writes everything but the commits of tables, and removes what is in its way.
+/// Writes all planned entries except the commits of tables, and removes the entries that block those writes.
 async fn write_data(writer: &Arc<Writer>, permit: &Permit, top_modes: Option<&TopModes>) -> Result<(), TransferError> {
     let pass = &writer.pass;
     let Pass { job, journal, .. } = &**pass;
@@ -96,6 +99,9 @@ async fn write_data(writer: &Arc<Writer>, permit: &Permit, top_modes: Option<&To
     if !pass.steps.writes.page(None)?.is_empty() {
         Box::pin(remove::remove_leftovers(pass)).await?;
     }
+
+    // A new copy or a check does its early removals first. A mirror does so only with `delete_before`, and only if no
+    // file has failed so far.
     let rules = job.mode.rules();
     let mut removes_first = rules.is_none();
     if rules.is_some_and(|rules| rules.delete_before) {
@@ -108,6 +114,8 @@ async fn write_data(writer: &Arc<Writer>, permit: &Permit, top_modes: Option<&To
     if removes_first {
         remove::remove(pass, permit, true).await?;
     }
+
+    // Create the top directory of a new target.
     let is_new = match job.mode {
         Mode::Create | Mode::Continue => true,
         Mode::Mirror { previous, .. } => previous.is_none() || pass.at_target.page(None)?.is_empty(),
@@ -156,13 +164,14 @@ async fn write_rows(writer: &Arc<Writer>, obstructed: Option<bool>) -> Result<()
     settle_all(&mut set).await
 }
 
-/// Fails if so many files have vanished that the source was probably unmounted or deleted. A few vanished files are
-/// normal in a source that is in use.
+/// Fails if files have `vanished` during the pass because the source is gone, or if they are more than half of all
+/// files. A few vanished files are normal in a source that is in use.
 pub(super) async fn check_vanished(pass: &Pass, vanished: u64) -> Result<(), TransferError> {
     if vanished == 0 {
         return Ok(());
     }
     for mount in &pass.sources {
+        // A folder that has been unmounted or deleted fails this probe.
         if mount.backend.source_detail() == Detail::Full {
             mount.backend.probe(Access::Read).await?;
         }

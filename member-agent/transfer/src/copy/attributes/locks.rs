@@ -70,7 +70,8 @@ pub(crate) async fn preview(pass: &Pass) -> Result<(), TransferError> {
     report_old_versions(pass).await
 }
 
-/// The name in the report of something below a mount that has no path in the dataset.
+/// Returns the name of a report row about something that is not a file of the dataset, such as an old object version.
+/// The name is prefixed with the path at which its source is mounted.
 fn row_name(mount: &RelativePath, name: &str) -> String {
     if mount.is_root() { name.to_owned() } else { format!("{mount}/{name}") }
 }
@@ -81,11 +82,13 @@ async fn report_old_versions(pass: &Pass) -> Result<(), TransferError> {
     for mount in &pass.sources {
         let source = bucket(&*mount.backend)?;
         let has_locks = source.has_object_lock().await;
+        // `token` selects the next page of old versions. It is empty for the first page, and `None` when there is
+        // nothing more to list.
         let mut token = (has_locks != Some(false)).then(String::new);
         while let Some(current) = token.take() {
             let (versions, next) = match pass.flow.request(Step::Source, source.list_old_versions(&current)).await {
                 Ok(page) => page,
-                // A store that answers neither the question about locks nor that about versions has no locked versions.
+                // The store supports neither Object Lock queries nor version listings, so it has no locked versions.
                 Err(TransferError::Server { status: 200 | 400 | 501, .. }) if has_locks.is_none() => break,
                 Err(error) if error.backend_refusing_file().is_some() => {
                     let why = format!("old versions that are locked may stay behind unnoticed: {}", chain(&error));
@@ -166,7 +169,8 @@ async fn lock_or_report(pass: &Pass, row: &Listed, may_be_locked: bool) -> Resul
     pass.report(&row.path, reason, &format!("its locks were not kept: {}", chain(&why))).map(|()| false)
 }
 
-/// Reports a difference in an object's locks or class, and keeps what the report says about the object already.
+/// Reports that an object's copy differs in its locks or storage class. If the report has a row for the object already,
+/// `why` is appended to that row's message.
 fn report_difference(pass: &Pass, path: &RelativePath, why: &str) -> Result<(), TransferError> {
     let Some(earlier) = pass.listing.row_of(path.as_str())? else {
         return pass.report(path, FileReason::MetadataDropped, why);
@@ -196,12 +200,16 @@ async fn lock(pass: &Pass, row: &Listed, may_be_locked: bool) -> Result<bool, Tr
         let why = format!("unlike the source, its copy has {surplus}, and Fluvial weakens no lock");
         report_difference(pass, &row.path, &why)
     };
+
+    // If the source has no lock and no storage class to keep, only locks that the copy alone has are reported.
     if missing_from(&Locks::default()).is_empty() && wanted_class.is_none() {
         if may_be_locked {
             report_surplus(&pass.flow.request(Step::Target, target.current_version(&row.path)).await?.locks)?;
         }
         return Ok(false);
     }
+
+    // A lock may be irreversible, so both ends must still have the versions that were copied and verified.
     if at_source.tag.0 != tag_in(&done.source_tag) {
         return Err(changed(source));
     }
@@ -216,6 +224,8 @@ async fn lock(pass: &Pass, row: &Listed, may_be_locked: bool) -> Result<bool, Tr
         let why = format!("its copy does not have the storage class {class}, and is not written again for that");
         report_difference(pass, &row.path, &why)?;
     }
+
+    // Set the missing locks, and read them back to confirm that the store applied them.
     let missing = missing_from(&present.locks);
     if missing.is_empty() {
         return report_surplus(&present.locks).map(|()| false);

@@ -20,6 +20,7 @@ use crate::copy::state::pass::Pass;
 use crate::records::journal::{Done, DoneFile};
 use crate::records::listing::{Listed, OpenMount};
 
+/// Returns the error for a backend that cannot store file owners.
 fn has_no_owners(backend: &dyn Reader) -> TransferError {
     let what = format!("owners are kept only between folders, claims and buckets, which {} is not", backend.name());
     TransferError::BadJob { what }
@@ -35,6 +36,7 @@ fn setter(pass: &Pass) -> Result<Option<&dyn SetOwners>, TransferError> {
 
 /// Reads the owners of all listed entries. Fails if either end cannot have owners.
 pub(crate) async fn collect(pass: &Arc<Pass>) -> Result<(), TransferError> {
+    // Fail early if the target cannot store owners.
     setter(pass)?;
     collected::create(&pass.listing)?;
     for (number, mount) in pass.sources.iter().enumerate() {
@@ -64,9 +66,11 @@ async fn look_up(pass: &Arc<Pass>, mount: &OpenMount, paths: Vec<RelativePath>) 
     pass.blocking(move |pass| collected::put(&pass.listing, &rows)).await
 }
 
-/// Adapts the ownership `found` at the source to the `entry` that was copied. Returns `None` if it belongs to another
-/// entry. If `is_live`, it was read from a file that may have been written since, so size and time may differ.
-/// Ownership from a table of owners must describe exactly this file.
+/// Adapts the ownership `found` at the source to the `entry` that was copied. Returns `None` if `found` describes a
+/// different entry.
+///
+/// `is_live` means that `found` was read from a file system, where the file may have been written since, so its size
+/// and time may differ. Otherwise it comes from a stored table of owners, and must match the file exactly.
 fn fitted(found: Ownership, entry: &Entry, is_live: bool) -> Option<Ownership> {
     match (entry, found.mode & S_IFMT) {
         (Entry::Directory { .. }, S_IFDIR) | (Entry::Symlink { .. }, S_IFLNK) => Some(found),
@@ -77,7 +81,7 @@ fn fitted(found: Ownership, entry: &Entry, is_live: bool) -> Option<Ownership> {
                 size: file.size,
                 ..found
             };
-            // Setuid and setgid are kept only for the very file that was seen with them and with this owner.
+            // Keep setuid and setgid only if `found` has the size, time and other mode bits of the copied file.
             let is_same = copied == Ownership { mode: written_mode(found.mode), ..found };
             if is_same { Some(found) } else { is_live.then_some(copied) }
         }
@@ -85,8 +89,10 @@ fn fitted(found: Ownership, entry: &Entry, is_live: bool) -> Option<Ownership> {
     }
 }
 
-/// The journal's record of a row, with the ownership that it is to have. `None` if the row was not copied, or is a
-/// directory that exists only because a source is mounted in it.
+/// Returns the journal's record of a listed entry, and the ownership that its copy should get.
+///
+/// Returns `None` if the entry was not copied, or is a directory that exists only because a source is mounted in it.
+/// Fails if any other entry has no matching ownership.
 fn wanted(pass: &Pass, row: &Listed) -> Result<Option<(DoneFile, Ownership)>, TransferError> {
     let reported = pass.listing.reported(&row.path)?;
     if reported.is_some_and(|reason| reason.is_failure() || reason == FileReason::Vanished) {
@@ -114,6 +120,7 @@ fn wanted(pass: &Pass, row: &Listed) -> Result<Option<(DoneFile, Ownership)>, Tr
 /// Sets the owners of the copied entries. If the target is an object store, writes its table of owners instead.
 pub(crate) async fn apply(pass: &Arc<Pass>) -> Result<(), TransferError> {
     let root = RelativePath::root();
+    // `top` is the ownership of the top directory, which has no row in the listing.
     let top = collected::get(&pass.listing, &root)?.filter(|top| top.mode & S_IFMT == S_IFDIR);
     let Some(target) = setter(pass)? else {
         return table::store(pass, top, |pass, row| Ok(wanted(pass, row)?.map(|(_, ownership)| ownership))).await;
@@ -128,8 +135,8 @@ pub(crate) async fn apply(pass: &Arc<Pass>) -> Result<(), TransferError> {
         page = pass.listing.page(Some(&last))?;
     }
     if let Some(top) = top {
-        let any = Tag(String::new());
-        let done = DoneFile { path: root, entry: Entry::DIRECTORY, source_tag: any.clone(), target_tag: any };
+        let no_tag = Tag(String::new());
+        let done = DoneFile { path: root, entry: Entry::DIRECTORY, source_tag: no_tag.clone(), target_tag: no_tag };
         set(pass, target, &[(done, top)]).await?;
     }
     pass.target.sync(&[]).await

@@ -20,9 +20,10 @@ use crate::copy::state::listings::listing_file;
 use crate::records::listing::partial::disjoint;
 use crate::records::listing::{Listed, Listing, OnPage, OpenMount, PAGE};
 
-/// Single lookups replace a listing if there is at most one for this many entries. At an object store, both then cost
-/// about the same.
+/// A listing of this many entries costs about as much as one lookup at an object store. Paths are looked up
+/// individually only if that is cheaper than a listing.
 const ENTRIES_PER_LOOKUP: u64 = 100;
+/// The most paths that are looked up individually. With more, the whole target is listed.
 pub(crate) const MAX_LOOKUPS: usize = 10_000;
 const CONCURRENT_LOOKUPS: usize = 64;
 
@@ -53,6 +54,7 @@ pub(crate) async fn list_source(
         Err(error) if error.is_transient() || !matches!(job.mode, Mode::Mirror { .. }) => return Err(error),
         listing => listing.map_err(|error| TransferError::SourceUnlisted(Box::new(error)))?,
     };
+    // If a certain version is copied, derive its listing from its manifest and from what the sources have.
     let Some(root) = job.source_root else { return Ok(listing) };
     let file = file("version");
     let blocks = ctx.blocks.clone();
@@ -64,8 +66,8 @@ pub(crate) async fn list_source(
             version.require_all_files()?;
         }
         if mode != Mode::Check && are_buckets {
-            // A version's manifest has no raw keys, so take them from the bucket's listing. Each is later either copied
-            // with the version or reported.
+            // A manifest omits raw keys (keys that are not valid paths), so take them from the bucket's listing. Each
+            // is later either copied with the version or reported.
             version.add_left_out_of(&listing)?;
             version.add_raw_of(&listing)?;
         }
@@ -93,8 +95,8 @@ pub(crate) async fn list_target(
     }
 }
 
-/// Brings the listings of source and target up to date, if the job knows where the source has changed since the last
-/// pass.
+/// Updates the `last` pass's listings at the prefixes that are known to have changed, and returns them as (source,
+/// target). Returns `None` if both ends must be listed in full instead.
 pub(crate) async fn list_changes(
     job: &CopyJob,
     ctx: &CopyContext,
@@ -128,8 +130,8 @@ pub(crate) async fn list_changes(
     Ok(Some((listing, at_target)))
 }
 
-/// Returns a listing of the target that is up to date for `paths`. It looks the paths up in `known` if they are few,
-/// and otherwise lists the whole target again.
+/// Returns a listing of the target that is up to date for `paths`. If they are few, it looks each one up at the target
+/// and patches `known`. Otherwise it lists the whole target again into `file`.
 pub(crate) async fn refreshed(
     target: &Arc<dyn StorageBackend>,
     known: Listing,
@@ -140,12 +142,13 @@ pub(crate) async fn refreshed(
     if paths.len() > MAX_LOOKUPS || !known.has_more_than(fewest_entries)? {
         return list_target(target, file, Some(known)).await;
     }
-    // Children come before their parents.
+    // Sort in reverse, so that children are updated before their parents.
     paths.sort_by(|one, other| other.cmp(one));
     let lookups: Vec<_> = paths.iter().map(|path| target.stat(path)).collect();
     let results: Vec<_> = stream::iter(lookups).buffered(CONCURRENT_LOOKUPS).collect().await;
     let is_store = !target.capabilities().has_directories();
     let outdated = known.clone();
+    // The closure returns `None` if a lookup failed or contradicts the listing. A full listing is then needed.
     let patched = blocking(move || {
         for (path, result) in paths.iter().zip(results) {
             let found = match result {
@@ -153,7 +156,7 @@ pub(crate) async fn refreshed(
                 Err(TransferError::NotFound { .. }) => None,
                 Err(_) => return Ok(None),
             };
-            if !enter(&known, path, found, is_store)? {
+            if !apply_lookup(&known, path, found, is_store)? {
                 return Ok(None);
             }
         }
@@ -165,9 +168,16 @@ pub(crate) async fn refreshed(
     }
 }
 
-/// Enters the result of a lookup into the listing. Returns `false` if the result contradicts the listing's entries
-/// below the path.
-fn enter(listing: &Listing, path: &RelativePath, found: Option<Found>, is_store: bool) -> Result<bool, TransferError> {
+/// Updates the target's listing with the result of looking up `path`, where `None` means that it does not exist.
+///
+/// Returns `false` if the listing cannot be patched, so that the target must be listed in full. `is_store` says that
+/// the target is an object store, which has no real directories.
+fn apply_lookup(
+    listing: &Listing,
+    path: &RelativePath,
+    found: Option<Found>,
+    is_store: bool,
+) -> Result<bool, TransferError> {
     if raw_keys::is_raw(path) {
         return listing.enter_raw(path, found);
     }
@@ -177,8 +187,9 @@ fn enter(listing: &Listing, path: &RelativePath, found: Option<Found>, is_store:
     }
     let was_directory = listing.get(path)?.is_some_and(|row| row.entry.is_directory());
     match found {
-        // A store has no object under the name of a directory.
+        // A lookup never finds a directory in an object store, so the directory's row is left as it is.
         None if is_store && was_directory => {}
+        // The path is gone or has become a file, but the listing still has entries below it.
         _ if found.as_ref().is_none_or(|found| !found.entry.is_directory()) && listing.has_children(path)? => {
             return Ok(false);
         }

@@ -17,14 +17,16 @@ use crate::records::listing::kept::Manifests;
 use crate::records::listing::{Listing, OpenMount, PAGE, lists_raw_keys};
 use crate::{BlockStore, TransferError};
 
-/// An additional name under which listings are kept if no file failed.
+/// An extra label on kept listings, which says that no file failed in the pass that kept them.
 const COMPLETE: &str = "complete";
 
+/// The listings and manifests that a mirror's previous pass has kept.
 pub(crate) struct LastPass {
     pub(crate) source: Listing,
     pub(crate) target: Listing,
     pub(crate) manifests: Manifests,
-    /// If false, the source must be listed in full, for example to find out again which files cannot be read.
+    /// Whether no file failed in that pass. If one did, the source must be listed in full, for example to find out
+    /// again which files cannot be read.
     pub(crate) is_complete: bool,
 }
 
@@ -34,7 +36,8 @@ fn files(job: &CopyJob, blocks: &BlockStore) -> Result<[PathBuf; 2], TransferErr
     Ok([file("source")?, file("target")?])
 }
 
-/// The name under which listings are kept: the version, and the settings that affect the meaning of their rows.
+/// Returns the label under which listings are kept. It holds the version and the settings that affect what their rows
+/// mean, so listings are not reused after either changes.
 fn name(root: Root, sources: &[OpenMount]) -> String {
     let view = |mount: &OpenMount| (mount.backend.source_detail(), mount.backend.capabilities().has_listed_metadata);
     let keys = if lists_raw_keys(sources) { " with raw keys" } else { "" };
@@ -42,17 +45,18 @@ fn name(root: Root, sources: &[OpenMount]) -> String {
 }
 
 /// Whether the job is a mirror of the sources' current contents, whose listings stay valid for its next pass.
-fn lists_sources(job: &CopyJob, sources: &[OpenMount]) -> bool {
-    // Setting owners changes the tags at the target after it was listed.
+fn can_reuse_listings(job: &CopyJob, sources: &[OpenMount]) -> bool {
+    // With `keep_owners`, setting the owners changes the target's tags after it was listed, so the listing is stale.
     job.mode.rules().is_some() && !job.options.keep_owners && job.source_root.is_none() && !sources.is_empty()
 }
 
-/// Takes the listings that the mirror's last pass kept, if this pass can use them.
+/// Takes the listings that the mirror's last pass kept, or returns `None` if this pass cannot use them. Except in a dry
+/// run, the kept files are deleted either way.
 pub(crate) fn take(job: &CopyJob, ctx: &CopyContext, sources: &[OpenMount]) -> Result<Option<LastPass>, TransferError> {
     let Mode::Mirror { previous, .. } = job.mode else { return Ok(None) };
     let journal = &ctx.journal;
     let kept_files = files(job, &ctx.blocks)?;
-    let is_usable = lists_sources(job, sources)
+    let is_usable = can_reuse_listings(job, sources)
         && !job.rereads()
         && journal.has_progress(&job.id)?
         && !journal.has_written_since(&job.id, previous)?;
@@ -78,9 +82,10 @@ pub(crate) fn take(job: &CopyJob, ctx: &CopyContext, sources: &[OpenMount]) -> R
     Ok(last)
 }
 
-/// Whether the listings of this pass are worth keeping.
+/// Whether this pass's listings should be kept: the next pass can reuse them, and they are large or the job asks for
+/// it.
 pub(crate) fn is_wanted(Pass { job, sources, listing, .. }: &Pass) -> Result<bool, TransferError> {
-    Ok(lists_sources(job, sources) && (job.keeps_listings || listing.has_more_than(PAGE as u64)?))
+    Ok(can_reuse_listings(job, sources) && (job.keeps_listings || listing.has_more_than(PAGE as u64)?))
 }
 
 /// Keeps the listings of a pass that has recorded `manifests`. The next pass checks the `unsettled` paths again.
@@ -106,6 +111,7 @@ pub(crate) fn keep(
         listing.clear_reported(FileReason::MetadataDropped)?;
     }
     at_target.mark_changed(&listing.reported_paths()?)?;
+    // The next pass patches these manifests, so protect their blocks from garbage collection.
     blocks.hold(manifests.root, last_pass.map(|last| last.root));
     blocks.hold(manifests.listed, last_pass.map(|last| last.listed));
     store(pass, at_target, manifests, is_complete)
@@ -114,8 +120,8 @@ pub(crate) fn keep(
 /// Keeps the listings for the next pass after a pass that has only planned. The changes that it has found stay marked
 /// in them.
 pub(crate) fn put_back(pass: &Pass, last_pass: Option<Manifests>, is_complete: bool) -> Result<(), TransferError> {
-    // Only a follower's own listings count as complete. Those of another operation may be long out of date when the
-    // follower's next pass uses them.
+    // Only a follower (a sync that keeps running) may label its listings as complete. Listings from another operation
+    // may be long out of date when the follower's next pass uses them.
     let is_complete = is_complete && pass.job.keeps_listings;
     let are_tracked = pass.listing.tracks_changes() && pass.at_target.tracks_changes();
     match last_pass {

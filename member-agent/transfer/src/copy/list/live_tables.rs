@@ -24,13 +24,17 @@ use crate::records::listing::{IGNORE_PAGES, Listed, Listing, OpenMount};
 use crate::records::table_formats::{Commit, DELTA, Role, is_temporary};
 use crate::{Journal, TransferError};
 
-/// The memory for saved pointer files. A pointer that does not fit is copied only if it does not change after the
-/// listing.
+/// The most bytes of pointer files (which name a table's current version) that are held in memory. A pointer that does
+/// not fit is copied only if it does not change after the listing.
 const PINNED_BYTES: u64 = 32 << 20;
+/// How often the read of a pointer file is tried while the file keeps changing.
 const PIN_ATTEMPTS: usize = 5;
 
-/// Finds the tables of a mirror and corrects `listing` for them. `is_kept` says that `listing` was kept from the last
-/// pass and only updated. Returns the tables and the listing of the target.
+/// Finds a mirror's tables (Delta Lake, Iceberg, ...), and corrects the source's `listing` so that every commit in it
+/// has its data files.
+///
+/// Returns the tables and the listing of the target. `is_kept` says that `listing` was kept from the last pass and only
+/// updated.
 pub(crate) async fn settle(
     job: &CopyJob,
     ctx: &CopyContext,
@@ -46,6 +50,8 @@ pub(crate) async fn settle(
     if tables.is_empty() || job.source_root.is_some() || sources.is_empty() {
         return Ok((tables, at_target));
     }
+
+    // Find the tables that differ from the mirror.
     let mut live = Live { tables, listing: listing.clone(), at_target, changed: Vec::new() };
     let journal = ctx.journal.clone();
     let id = job.id.clone();
@@ -58,24 +64,30 @@ pub(crate) async fn settle(
     if live.changed.is_empty() {
         return Ok((live.tables, live.at_target));
     }
+
+    // Read their pointer files now, so that the listings below include the commits that they name.
     let pins: Vec<_> = pointers.into_iter().map(|row| pin(&sources[row.mount], row, job.part_size)).collect();
     let pinned: Vec<_> = stream::iter(pins).buffer_unordered(job.streams).try_collect().await?;
     live.tables.pinned = pinned.into_iter().flatten().map(|pinned| (pinned.row.path.clone(), pinned)).collect();
 
+    // List the tables again, a third time if their commits have changed meanwhile, and merge the results.
     let second = Box::pin(live.list_again(job, ctx, sources, "second")).await?;
-    let (mut live, second, is_still) =
-        blocking(move || live.has_same_commits(&second).map(|is_still| (live, second, is_still))).await?;
-    let third = if is_still { None } else { Some(Box::pin(live.list_again(job, ctx, sources, "third")).await?) };
+    let (mut live, second, is_stable) =
+        blocking(move || live.has_same_commits(&second).map(|is_stable| (live, second, is_stable))).await?;
+    let third = if is_stable { None } else { Some(Box::pin(live.list_again(job, ctx, sources, "third")).await?) };
     let (Live { tables, at_target, .. }, added) =
         blocking(move || live.merge(&second, third.as_ref()).map(|added| (live, added))).await?;
     if !is_kept || added.is_empty() {
         return Ok((tables, at_target));
     }
+    // The target was looked up only at the paths known to have changed, so look up the added paths too.
     Ok((tables, ends::refreshed(target, at_target, added, listing_file(&ctx.journal, &job.id, "before")).await?))
 }
 
-/// Reads the current contents of a pointer file into memory. A failure is ignored here, and shows when the file is
-/// copied.
+/// Reads a table's pointer file into memory, and retries if the file changes meanwhile.
+///
+/// Returns `None` if the file is empty, larger than `most_bytes` or unreadable; a read error then shows when the file
+/// is copied. Only transient errors are returned.
 async fn pin(mount: &OpenMount, mut row: Listed, most_bytes: u64) -> Result<Option<Pinned>, TransferError> {
     let path = mount.below(&row.path);
     for attempt in 0..PIN_ATTEMPTS {
@@ -103,6 +115,7 @@ async fn pin(mount: &OpenMount, mut row: Listed, most_bytes: u64) -> Result<Opti
     Ok(None)
 }
 
+/// The state of correcting a source's listing for tables that may be written during the pass.
 struct Live {
     tables: Tables,
     /// The first listing of the source. It is corrected in place, and the pass then uses it.
@@ -113,8 +126,8 @@ struct Live {
 }
 
 impl Live {
-    /// Returns the outermost tables in which a file has not been copied at its current revision, or in which a copied
-    /// file has left the source.
+    /// Returns the outermost tables that differ from the mirror: one of their files is not copied at its current
+    /// revision, or a copied file has left the source.
     fn find_changed(
         &self,
         journal: &Journal,
@@ -128,6 +141,8 @@ impl Live {
         let mut at_target = scope.rows(&self.at_target);
         let mut recorded = journal.done_files(job, &scope);
         while let Some(row) = rows.next()? {
+            // The rows that are passed over exist only at the target. Those that the journal records have left the
+            // source.
             let target_row = at_target.seek_past(&row.path, |target_row| {
                 recorded.seek(&target_row.path).map(|done| done.iter().for_each(|done| mark_table_changed(&done.path)))
             })?;
@@ -169,7 +184,8 @@ impl Live {
         Ok(pointers)
     }
 
-    /// Lists the source again. The result includes at least the changed tables.
+    /// Lists the changed tables of the source again, into the listing file named `which`. Falls back to listing the
+    /// whole source. Newly found tables are added to `self.tables`.
     async fn list_again(
         &mut self,
         job: &CopyJob,
@@ -197,12 +213,15 @@ impl Live {
         Ok(is_same)
     }
 
-    /// Merges the later listings into the first. Returns the paths that were added or changed. The list stops at one
-    /// path over the number that a pass may look up, which is enough to show that the limit is exceeded.
+    /// Merges the second and third listings of the changed tables into the first, and returns the paths that were added
+    /// or changed.
+    ///
+    /// The result is cut off after `MAX_LOOKUPS + 1` paths, which is enough to show that there are too many to look up.
     fn merge(&self, second: &Listing, third: Option<&Listing>) -> Result<Vec<RelativePath>, TransferError> {
         let listing = &self.listing;
         let last = third.unwrap_or(second);
         let mut added = Vec::new();
+        // Adds or updates a row of the first listing, and records its path in `added`.
         let mut put = |row: Listed| match listing.get(&row.path)? {
             Some(old) if old == row => Ok(()),
             Some(old) if old.entry.is_directory() != row.entry.is_directory() => {
@@ -214,7 +233,8 @@ impl Live {
                 listing.put(&[row])
             }
         };
-        // The keys are the tables for which the second listing shows a snapshot or a log. For a table with a log, the
+
+        // `newest` has each table for which the second listing shows a snapshot or a log. For a table with a log, the
         // value is its newest commit.
         let mut newest = HashMap::new();
         self.for_commits(second, |_, commit| {
@@ -235,7 +255,8 @@ impl Live {
                 _ => second.get(&row.path)?.is_some(),
             })
         };
-        // The commits that are not settled. They are left to the next pass.
+
+        // Add the data files and the settled commits. The other commits are deferred to the next pass.
         let mut deferred = Vec::new();
         for fresh in std::iter::once(second).chain(third) {
             listing.add_report_of(fresh)?;
@@ -257,6 +278,8 @@ impl Live {
                 Ok(())
             })?;
         }
+
+        // List each pointer file as it was when it was read into memory.
         for Pinned { row, .. } in self.tables.pinned.values() {
             // Prefer the row of the last listing, because only a listing has the time that the next pass will compare.
             put(last.get(&row.path)?.filter(|listed| listed.tag == row.tag).unwrap_or_else(|| row.clone()))?;
@@ -268,8 +291,8 @@ impl Live {
         self.drop_gone(second, last).map(|()| added)
     }
 
-    /// Drops the entries that the last listing lacks, unless a commit may name them. Such a file stays in the mirror
-    /// for one more pass, or is reported as vanished.
+    /// Removes from the first listing the entries that the `last` listing lacks. A file that a commit may still name is
+    /// kept, so it stays in the mirror for one more pass or is reported as vanished.
     fn drop_gone(&self, second: &Listing, last: &Listing) -> Result<(), TransferError> {
         let mut directories = Vec::new();
         for_rows_below(&self.listing, &self.changed, |row| {
@@ -290,6 +313,7 @@ impl Live {
             };
             if stays { Ok(()) } else { self.listing.remove(&row.path) }
         })?;
+        // Remove the vanished directories that are now empty, innermost first.
         for directory in directories.iter().rev().chain(&self.changed) {
             if last.get(directory)?.is_none() && !self.listing.has_children(directory)? {
                 self.listing.remove(directory)?;

@@ -1,9 +1,9 @@
 //! Decides what becomes of the [`raw_keys`] of the bucket from which a pass reads a version.
 //!
-//! No version holds such keys. But a copy that is made from another copy, as a rule makes all but its first, must not
-//! lack them. So a key goes along with the version if Fluvial has copied it into that bucket, unless the bucket has
-//! moved on to a later version. All keys go along if the bucket is the dataset's own source. Any other key is reported
-//! as left out.
+//! Raw keys, such as `a//b`, are not valid paths, so a version's manifest omits them. A copy that is made from another
+//! copy must still get them. A raw key is therefore copied with the version if Fluvial has copied it into the source
+//! bucket, unless that bucket now has a later version. If the bucket is the dataset's own source, all raw keys are
+//! copied. Any other raw key is reported as left out.
 
 use std::sync::Arc;
 
@@ -35,10 +35,12 @@ fn buckets(Run { job, sources, target, .. }: &Run) -> Option<(&Arc<dyn Reader>, 
     (is_wanted && source_bucket.is_some()).then_some((source, target_bucket))
 }
 
-/// Makes the source list its raw keys, and the target too if it has got some from earlier passes.
+/// Makes the source bucket list its raw keys (keys that are not valid paths), and the target too if earlier passes
+/// copied some there. Does nothing unless a version is copied between buckets.
 pub(crate) fn allow(run: &Run) -> Result<(), TransferError> {
     let Some((source, target)) = buckets(run) else { return Ok(()) };
     Objects::behind(&**source).into_iter().for_each(Objects::allow_raw_keys);
+    // Raw keys are recorded below `RAW_KEYS`, so check whether the first record after that path is one.
     let first = run.ctx.journal.done_files_after(&run.job.id, RelativePath::parse(RAW_KEYS).ok()).next()?;
     if !run.job.reads_earlier_version && first.is_some_and(|done| raw_keys::is_raw(&done.path)) {
         target.allow_raw_keys();
@@ -46,8 +48,9 @@ pub(crate) fn allow(run: &Run) -> Result<(), TransferError> {
     Ok(())
 }
 
-/// Leaves in the listing of a version the raw keys that go along with it. Returns whether the target must be listed
-/// again, because its listing lacks raw keys.
+/// Filters the raw keys (keys that are not valid paths) in a version's listing down to those that are copied with it.
+///
+/// Returns `true` if the target must be listed again, because it was listed without its raw keys.
 pub(crate) async fn select(run: &Run, version: &Listing) -> Result<bool, TransferError> {
     let Some((source, target)) = buckets(run) else { return Ok(false) };
     if KeptVersion::behind(&*run.sources[0].backend).is_some() {
@@ -65,21 +68,22 @@ pub(crate) async fn select(run: &Run, version: &Listing) -> Result<bool, Transfe
         stream::iter(lookups).buffer_unordered(CONCURRENT_LOOKUPS).try_collect::<()>().await?;
         page = version.raw_page(Some(&last.path))?;
     }
-    let is_first = !target.has_raw_keys() && !version.raw_page(None)?.is_empty();
-    if is_first {
+    let must_list_again = !target.has_raw_keys() && !version.raw_page(None)?.is_empty();
+    if must_list_again {
         target.allow_raw_keys();
     }
-    Ok(is_first)
+    Ok(must_list_again)
 }
 
-/// Decides whether one raw key is copied with the version. If not, removes it from the version's listing, or reports it
-/// there as left out.
+/// Decides whether one raw key (a key that is not a valid path) is copied with the version. If not, removes it from the
+/// version's listing, or reports it there as left out.
 async fn keep_or_leave_out(
     run: &Run,
     source: &dyn Reader,
     version: &Listing,
     row: &Listed,
 ) -> Result<(), TransferError> {
+    // The key may be the marker `a/` of a directory, or an object `a` that has a directory's name. Find that directory.
     let marked = raw_keys::marked_directory(&row.path);
     let name = marked.clone().or_else(|| raw_keys::shadowed_path(&row.path));
     let directory = name.as_ref().map(|name| version.get(name)).transpose()?.flatten();
@@ -102,7 +106,8 @@ async fn keep_or_leave_out(
     }
 }
 
-/// Whether Fluvial has copied a raw key into the source's bucket.
+/// Whether Fluvial itself has copied this raw key into the source bucket. The bucket is not asked if this job has
+/// already copied the key at its current revision.
 async fn was_copied(run: &Run, source: &dyn Reader, row: &Listed) -> Result<bool, TransferError> {
     let done = run.ctx.journal.done_file(&run.job.id, &row.path)?;
     match Objects::behind(source) {

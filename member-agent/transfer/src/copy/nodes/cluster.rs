@@ -19,6 +19,6 @@ pub trait Cluster: Send + Sync + 'static {
     /// says why the node cannot.
     async fn connect(&self, node: &str, settings: Settings, orders: mpsc::Receiver<Order>) -> Result<Replies, String>;
 
-    /// Waits until the copy's bandwidth lease allows a node to read `bytes`.
+    /// Waits until the copy's bandwidth limit allows a node to read `bytes` more.
     async fn charge(&self, bytes: u64);
 }

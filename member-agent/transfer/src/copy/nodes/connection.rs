@@ -14,16 +14,19 @@ use crate::backend::calls::{Call, Calls};
 /// The unanswered tasks by number. Each counts as an unfinished write to the target, so that a clean-up waits for it.
 type Waiting = HashMap<u64, (oneshot::Sender<Outcome>, Call)>;
 
+/// A pass's connection to one helping node.
 pub struct Connection {
     orders: mpsc::Sender<Order>,
     calls: Calls,
+    /// The number that the next task gets.
     tasks: AtomicU64,
-    /// `None` once the node is gone.
+    /// The tasks that await an answer. It is `None` once the connection is closed.
     waiting: Mutex<Option<Waiting>>,
 }
 
 impl Connection {
-    /// Creates the connection. `target` is the name of the copy's target.
+    /// Creates a connection that sends through `orders`. Its unanswered tasks count as unfinished writes to the backend
+    /// named `target`.
     pub(super) fn new(orders: mpsc::Sender<Order>, target: &str, context: &TransferContext) -> Self {
         Self {
             orders,
@@ -33,12 +36,13 @@ impl Connection {
         }
     }
 
+    /// Locks the unanswered tasks, which are `None` once the connection is closed.
     fn waiting(&self) -> MutexGuard<'_, Option<Waiting>> {
         self.waiting.locked()
     }
 
-    /// Sends a task to the node and waits for the outcome. `None` means that the node was lost, and the write may or
-    /// may not have happened.
+    /// Sends a task to the node and waits for the outcome, which is `Returned` if the task could not be sent. `None`
+    /// means that the connection ended first, so the write may or may not have happened.
     pub async fn ask(&self, task: Task) -> Option<Outcome> {
         let number = self.tasks.fetch_add(1, Ordering::Relaxed);
         let (sender, answer) = oneshot::channel();
@@ -64,7 +68,7 @@ impl Connection {
         }
     }
 
-    /// Gives up on the unanswered tasks.
+    /// Closes the connection. Every `ask` that still waits for an answer returns `None`.
     pub(super) fn close(&self) {
         self.waiting().take();
     }

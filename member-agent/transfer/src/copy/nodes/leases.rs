@@ -1,9 +1,9 @@
 //! Decides which machine gets the next transfer of a copy. Pure.
 //!
-//! A transfer goes to the machine with the least work in hand, among those that are within their allowance. A machine
-//! first reads and then writes each transfer, so at the start and the end of a copy, large amounts in hand would leave
-//! its other connection or the other machines idle. An allowance is therefore a small fraction of the machine's share,
-//! and grows only while its transfers are quick.
+//! Each machine has an *allowance*: the bytes of unfinished transfers that it may hold. A transfer goes to the least
+//! loaded machine that is within its allowance. A machine first reads and then writes each transfer, so a large backlog
+//! would leave its other connection idle at the start of a copy, and the other machines at the end. An allowance is
+//! therefore a small fraction of the machine's share of the copy, and grows only while its transfers are quick.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,14 +17,15 @@ pub(super) const HERE: u64 = 0;
 /// The most transfers that one machine may hold; at most half of them are whole files. It matches the largest
 /// concurrency limit that a machine can have.
 pub const MAX_LEASES: usize = 2048;
-/// A request counts as this many bytes.
+/// When work is measured in bytes, each request adds this many for its overhead.
 const REQUEST_COST: u64 = 16 << 10;
-/// A copy of less than this runs on one machine, because it would finish before other machines could help.
+/// A copy of fewer bytes than this runs on one machine, because it would finish before other machines could help.
 const SHARED_FROM: u64 = 64 << 20;
-/// The least work that another machine is asked for.
+/// A copy uses at most one machine for this many bytes of work.
 const WORK_PER_MACHINE: u64 = 16 << 20;
-/// A machine's initial allowance is its share of the work divided by this number.
+/// A machine may initially hold its share of the copy's work divided by this number.
 const ROUNDS: u64 = 16;
+/// The smallest allowance, in bytes of unfinished transfers that a machine may hold.
 const MIN_ALLOWANCE: u64 = 4 << 20;
 /// A machine may always hold two transfers, so that it can read one while it writes the other.
 const MIN_LEASES: usize = 2;
@@ -37,17 +38,18 @@ fn cost(work: Payload) -> u64 {
     work.bytes.saturating_add(work.requests.saturating_mul(REQUEST_COST))
 }
 
-/// How many machines this work is enough for.
+/// Returns how many machines this work can keep busy: one for a small copy, and otherwise one per `WORK_PER_MACHINE`
+/// bytes.
 pub fn machines_for(work: Payload) -> usize {
     if cost(work) < SHARED_FROM { 1 } else { u16::try_from(cost(work) / WORK_PER_MACHINE).unwrap_or(u16::MAX).into() }
 }
 
-/// A machine's leases of one [`Load`].
+/// The unfinished transfers of one kind (whole files or parts) that a machine holds.
 #[derive(Debug, Clone, Copy, Default)]
 struct Held {
     count: usize,
     cost: u64,
-    /// What quick transfers have added to the allowance.
+    /// The bytes by which quick transfers have raised the machine's allowance.
     earned: u64,
 }
 
@@ -59,11 +61,13 @@ struct Machine {
 }
 
 impl Machine {
+    /// The total cost, in bytes, of the machine's unfinished transfers.
     fn cost(&self) -> u64 {
         self.held.iter().map(|held| held.cost).sum()
     }
 }
 
+/// Tracks the unfinished transfers of each machine, in order to choose a machine for the next one.
 #[derive(Debug, Default)]
 pub(super) struct Leases {
     work: u64,
@@ -75,12 +79,14 @@ pub(super) struct Leases {
 }
 
 impl Leases {
+    /// Starts with only the local machine, which has `memory` bytes for the copy. `work` is the size of the whole copy.
     pub(super) fn new(work: Payload, streams: usize, memory: u64) -> Self {
         let mut leases = Self { work: cost(work), streams, ..Self::default() };
         leases.add(HERE, memory);
         leases
     }
 
+    /// Adds an idle machine that has `memory` bytes for the copy.
     pub(super) fn add(&mut self, machine: u64, memory: u64) {
         self.machines.insert(machine, Machine { memory, held: Default::default() });
     }
@@ -94,8 +100,8 @@ impl Leases {
         self.machines.len().max(self.expected).max(1)
     }
 
-    /// Whether a machine may take one more transfer of this cost. A machine that works alone is limited only by the
-    /// count `most_alone`; otherwise its allowance and its memory apply.
+    /// Whether a machine may take one more transfer of `cost` bytes. A machine that works alone may hold `most_alone`
+    /// transfers. Otherwise its allowance and its memory set the limit.
     fn has_room(&self, machine: &Machine, load: Load, cost: u64, most_alone: usize) -> bool {
         let held = machine.held[load as usize];
         let shares = self.shares();
@@ -105,6 +111,7 @@ impl Leases {
         if held.count < MIN_LEASES {
             return true;
         }
+        // The allowance is a fraction of this machine's share of the work, plus what quick transfers have earned.
         let allowance = MIN_ALLOWANCE.max(self.work / shares as u64 / ROUNDS) + held.earned;
         // Parts may exceed the allowance until the machine has its share of the streams.
         let is_allowed =

@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 
 /// A node may begin writes for this long after it sent a [`Reply::Ping`] that the pass has echoed.
 pub const LEASE: Duration = Duration::from_secs(10);
-/// How many messages may wait in each direction: twice the most leases of a node. A connection with more waiting
-/// messages is closed.
+/// How many messages may be queued in each direction. It is twice the most transfers that a node may hold. A connection
+/// with more queued messages is closed.
 pub const MESSAGE_QUEUE: usize = 4096;
 
 /// How a node is to run a copy's transfers.
@@ -21,14 +21,14 @@ pub struct Settings {
     pub(crate) part_size: u64,
     /// Whether files are read back even if the target has checked them.
     pub(crate) reads_back: bool,
-    /// The mean size of a transfer.
+    /// The mean size of a transfer in bytes.
     pub(crate) mean_bytes: u64,
 }
 
-/// From a pass to a node.
+/// A message from a pass to a node that helps with it.
 #[derive(Debug, Serialize, Deserialize)]
 pub enum Order {
-    /// A transfer, with the number that its answer is to have.
+    /// Asks for a transfer. The node's answer carries the same number.
     Task(u64, Box<Task>),
     /// Echoes a [`Reply::Ping`], which renews the node's lease.
     Pong(u64),
@@ -36,7 +36,7 @@ pub enum Order {
     Stop,
 }
 
-/// From a node to a pass.
+/// A message from a helping node to the pass.
 #[derive(Debug, Serialize, Deserialize)]
 pub enum Reply {
     /// The first message of a node that can reach the sources and the target. It gives the node's memory for this copy
@@ -50,7 +50,7 @@ pub enum Reply {
     Answer(u64, Outcome),
 }
 
-/// One transfer.
+/// One transfer that a node is asked to perform: a whole file, or one part of a large file.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub enum Task {
     File(FileTask),
@@ -67,7 +67,7 @@ pub struct SourceFile {
     pub tag: String,
 }
 
-/// A file of one part, which the target does not have.
+/// A task to copy a file that fits into one part and does not exist at the target yet.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct FileTask {
     pub source: SourceFile,
@@ -76,7 +76,7 @@ pub struct FileTask {
     pub is_described: bool,
 }
 
-/// A part of an upload that the pass has begun and will complete.
+/// A task to copy one part of a multipart upload. The pass itself begins and completes the upload.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct PartTask {
     pub source: SourceFile,
@@ -86,7 +86,7 @@ pub struct PartTask {
     pub length: u64,
 }
 
-/// A [`File`] in a message.
+/// The serializable form of a [`File`]'s metadata.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub struct Metadata {
     size: u64,
@@ -107,7 +107,7 @@ impl From<Metadata> for File {
     }
 }
 
-/// A file that is at the target, verified.
+/// The result of copying a file to the target and verifying it.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct CopiedFile {
     /// The file's metadata, including its digest.
@@ -121,7 +121,7 @@ pub struct CopiedFile {
 #[derive(Debug, Serialize, Deserialize)]
 pub enum Outcome {
     File(CopiedFile),
-    /// The part's hash, and the target's receipt.
+    /// The part was written. The values are its hash, and the target's receipt for completing the upload.
     Part(ChainingValue, String),
     /// Nothing was written, and any machine may try.
     Returned,

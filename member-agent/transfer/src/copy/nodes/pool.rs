@@ -18,11 +18,13 @@ use crate::flow::{Flow, Limits, Load};
 struct State {
     leases: Leases,
     nodes: HashMap<u64, Arc<Connection>>,
+    /// The number of the machine that joined last.
     joined: u64,
-    /// The files that a node may still write although the pass has no answer for them: those of lost and failed tasks.
+    /// The files whose task failed or lost its connection. A node may still write them.
     in_doubt: HashSet<RelativePath>,
 }
 
+/// Assigns the transfers of a pass to this machine and to the nodes that help it.
 pub struct Pool {
     pub cluster: Arc<dyn Cluster>,
     state: Mutex<State>,
@@ -33,7 +35,7 @@ pub struct Pool {
 
 /// Reserves capacity on one machine for one transfer.
 pub struct Lease {
-    /// `None` for the machine of the pass.
+    /// The node that performs the transfer, or `None` for the local machine.
     pub node: Option<Arc<Connection>>,
     pool: Arc<Pool>,
     machine: u64,
@@ -71,6 +73,7 @@ impl Pool {
         })
     }
 
+    /// Removes a node from the pool, so that it gets no more transfers.
     pub(super) fn leave(&self, machine: u64) {
         self.change(|state| {
             state.leases.remove(machine);
@@ -78,7 +81,7 @@ impl Pool {
         });
     }
 
-    /// Leaves work for this many machines, also before they have joined.
+    /// Sets how many machines are expected, so that work is reserved for those that have not joined yet.
     pub fn expect(&self, machines: usize) {
         self.change(|state| state.leases.expected = machines);
     }
@@ -93,8 +96,10 @@ impl Pool {
         self.state().leases.shares()
     }
 
-    /// Waits until some machine has room for a transfer. The local machine, whose flow control is `flow`, always gets
-    /// room once its own transfers end.
+    /// Waits until some machine has room for a transfer of `bytes`, and reserves that room. Transfers of one kind are
+    /// served in order.
+    ///
+    /// `flow` is the local machine's flow control, which sets the limit while that machine works alone.
     pub(crate) async fn lease(self: &Arc<Self>, flow: &Flow, load: Load, bytes: u64) -> Lease {
         let _first = self.gates[load as usize].lock().await;
         loop {
@@ -107,6 +112,8 @@ impl Pool {
         }
     }
 
+    /// Reserves room for a transfer on some machine, or returns `None` if all are busy. `most_alone` is the number of
+    /// transfers that a machine may hold while it works alone.
     fn try_lease(self: &Arc<Self>, load: Load, bytes: u64, most_alone: usize) -> Option<Lease> {
         let mut state = self.state();
         let machine = state.leases.begin(load, bytes, most_alone)?;
@@ -114,11 +121,13 @@ impl Pool {
         Some(Lease { node, pool: self.clone(), machine, load, bytes, began: Instant::now() })
     }
 
-    /// Records that a node may still write this file, because its task was lost or has failed.
+    /// Records that a node may still write this file, because its task failed or its connection ended without an
+    /// answer.
     pub fn doubt(&self, path: &RelativePath) {
         self.state().in_doubt.insert(path.clone());
     }
 
+    /// Whether a node may still write this file, after a task that failed or got no answer.
     pub fn is_in_doubt(&self, path: &RelativePath) -> bool {
         self.state().in_doubt.contains(path)
     }

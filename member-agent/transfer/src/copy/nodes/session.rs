@@ -23,13 +23,14 @@ use crate::access::context::TransferContext;
 /// How long a node may take to reach the sources and the target. It is longer than the 30 s after which a hanging
 /// request fails.
 const START_LIMIT: Duration = Duration::from_secs(40);
-/// If a node is silent for this long, its work goes to the other nodes. Its lease has ended by then.
+/// If a node is silent for this long, its work goes to the other nodes. That is safe, because its permission to begin
+/// writes (`LEASE`) has expired by then.
 const SILENCE: Duration = LEASE.saturating_add(Duration::from_secs(2));
 /// How long a node that is ordered to stop may take to hang up.
 const HANG_UP_LIMIT: Duration = Duration::from_secs(45);
 /// A node is left out when this many of its tasks fail in a row.
 const MAX_FAILURES: u32 = 3;
-/// The back-off before a node that was left out is asked again.
+/// The initial back-off before a node that was left out is asked again.
 const FIRST_PAUSE: Duration = Duration::from_secs(2);
 const MAX_PAUSE: Duration = Duration::from_secs(300);
 
@@ -53,7 +54,7 @@ pub struct Sessions {
 }
 
 impl Sessions {
-    /// Starts without sessions. At most `seats` sessions will run at a time.
+    /// Creates an empty set of sessions. At most `seats` nodes will take part at a time.
     pub fn new(pool: Arc<Pool>, settings: Settings, target: &str, transfer: TransferContext, seats: usize) -> Self {
         let target = target.to_owned();
         let seats = Semaphore::new(seats);
@@ -61,7 +62,8 @@ impl Sessions {
         Self { context: Arc::new(Context { pool, settings, target, transfer, seats, stop }), by_node: HashMap::new() }
     }
 
-    /// Asks newly appeared nodes to take part. Returns the number of nodes.
+    /// Starts a task for each connected node that has none, which asks the node to take part. Returns how many nodes
+    /// have such a task.
     pub fn invite(&mut self) -> usize {
         self.by_node.retain(|_, task| !task.is_finished());
         let mut nodes = self.context.pool.cluster.nodes();
@@ -82,7 +84,8 @@ impl Drop for Sessions {
 }
 
 impl Context {
-    /// Runs sessions with a node until the pass stops or the node has left the cluster.
+    /// Runs sessions with a node until the pass stops or the node leaves the cluster. After a failure, it logs the
+    /// reason unless that is a repeat, and tries again with back-off.
     async fn keep_asking(self: Arc<Self>, node: String) {
         let mut backoff = Backoff::new(FIRST_PAUSE, MAX_PAUSE);
         let mut logged = None;
@@ -125,7 +128,8 @@ impl Context {
         timeout(START_LIMIT, start).await.map_err(late)?
     }
 
-    /// Keeps a node in the pool until the pass stops, or returns why it was left out.
+    /// Keeps a node in the pool, and delivers its answers. Returns `Ok` when the pass stops, or the reason if the node
+    /// keeps failing or its connection is lost.
     async fn take_part(
         &self,
         node: &str,
@@ -174,7 +178,8 @@ struct Tally {
 }
 
 impl Tally {
-    /// Forwards a node's answers to the waiting tasks, and renews the node's lease.
+    /// Forwards a node's answers to the waiting tasks and answers its pings, until `stop` is cancelled, the node keeps
+    /// failing or the connection is lost. Returns which of these happened.
     async fn follow(&mut self, connection: &Connection, replies: &mut Replies, stop: &CancellationToken) -> End {
         loop {
             let reply = tokio::select! {
@@ -193,7 +198,7 @@ impl Tally {
                         return End::Failing(why);
                     }
                 }
-                // A node that has stopped reading orders may still have answers on their way.
+                // Ignore a failed send: a node that has stopped reading orders may still have answers on their way.
                 Some(Ok(Reply::Ping(time))) => _ = connection.send(Order::Pong(time)),
                 Some(Ok(Reply::Ready(_))) => {}
                 Some(Ok(Reply::Unable(why)) | Err(why)) => return End::Lost(why),

@@ -20,8 +20,11 @@ const MAY_REPLACE: &str = "Fluvial did not write the file at the target: it is r
 const MAY_BE_CHANGED: &str = "the file at the target was touched since Fluvial wrote it, and is replaced if it differs";
 const KEPT: &str = "Fluvial did not write it, and the source has a file of this name";
 
-/// Who wrote the target's file `target_row`, as far as the journal can tell.
+/// Returns who wrote the target's file `target_row`, judging by the journal's record `done`. The result is `Unknown` if
+/// only the file's contents can tell.
 pub(crate) fn owner(pass: &Pass, target_row: &Listed, done: Option<&DoneFile>) -> Result<Owner, TransferError> {
+    // The file is Fluvial's if the job is not a mirror, if the file still has its recorded tag, if a write to it was
+    // begun, or if it is a directory marker that Fluvial created.
     if pass.job.mode.rules().is_none()
         || done.is_some_and(|done| done.target_tag == target_row.tag)
         || pass.journal.has_intent(&pass.job.id, &target_row.path)?
@@ -30,6 +33,7 @@ pub(crate) fn owner(pass: &Pass, target_row: &Listed, done: Option<&DoneFile>) -
         return Ok(Owner::Fluvial);
     }
     Ok(match (done.map(|done| &done.entry), &target_row.entry) {
+        // The tag differs but the size does not, so the file may only have been touched.
         (Some(Entry::File(written)), Entry::File(found)) if written.size == found.size => Owner::Unknown,
         // An object store lists a symlink as a file, so the file may still be the recorded link.
         (Some(Entry::Symlink { .. }), _) => Owner::Unknown,
@@ -37,7 +41,10 @@ pub(crate) fn owner(pass: &Pass, target_row: &Listed, done: Option<&DoneFile>) -
     })
 }
 
-/// Reports a planned write over a file that is not known to be Fluvial's.
+/// Adds a row to the report for a planned write of `row` over `target_row`, which Fluvial may not have written.
+///
+/// If the rules keep other people's files, such a file is reported as foreign. Otherwise only a dry run reports what
+/// would happen to it.
 pub(crate) fn report_planned(
     pass: &Pass,
     row: &Listed,
@@ -46,6 +53,7 @@ pub(crate) fn report_planned(
     owner: Owner,
 ) -> Result<(), TransferError> {
     let (reason, message) = match owner {
+        // The contents may be equal, so `find_equal` compares and reports this file later.
         Owner::Other if takes_equal(pass) && target_row.size() == row.size() => return Ok(()),
         Owner::Other if keeps_foreign(pass) => (FileReason::Foreign, KEPT),
         _ if !pass.job.dry_run || keeps_foreign(pass) => return Ok(()),
@@ -61,16 +69,19 @@ pub(crate) fn report_planned(
     pass.report(&row.path, reason, message)
 }
 
+/// Whether the mirror's rules forbid replacing files that Fluvial did not write.
 fn keeps_foreign(pass: &Pass) -> bool {
     pass.job.mode.rules().is_some_and(|rules| rules.keep_foreign)
 }
 
+/// Whether the mirror takes over a file that Fluvial did not write if it equals the source's file, although it keeps
+/// other such files.
 fn takes_equal(pass: &Pass) -> bool {
     pass.job.mode.rules().is_some_and(|rules| rules.takes_equal)
 }
 
-/// Compares the target's files that Fluvial did not write with the source's files, if the pass may take over only equal
-/// ones. Returns how many are equal.
+/// Counts the target's files that Fluvial did not write but that equal the source's files, and reports those that
+/// differ. Returns 0 unless the rules allow taking over only equal files.
 pub(crate) async fn find_equal(pass: &Arc<Pass>) -> Result<u64, TransferError> {
     let mut after = None;
     let mut count = 0;
@@ -85,7 +96,8 @@ pub(crate) async fn find_equal(pass: &Arc<Pass>) -> Result<u64, TransferError> {
     Ok(count)
 }
 
-/// Whether both ends have the same contents at a path. A difference that the sizes do not show is reported.
+/// Whether the source and the target have the same contents at `path`. If the sizes match but the contents differ, the
+/// target's file is reported as foreign.
 async fn compare(pass: &Arc<Pass>, path: &RelativePath) -> Result<bool, TransferError> {
     let pair = pass.steps.writes.get(path)?.zip(pass.at_target.get(path)?);
     let Some((row, target_row)) = pair.filter(|(row, target_row)| row.size() == target_row.size()) else {
@@ -109,8 +121,8 @@ async fn compare(pass: &Arc<Pass>, path: &RelativePath) -> Result<bool, Transfer
     Ok(is_equal)
 }
 
-/// Reads the target's files whose owner is unknown, if the pass must keep other people's files. Returns how many of
-/// them Fluvial did not write.
+/// Reads the target's files whose owner is unknown, and reports and counts those that somebody else has changed.
+/// Returns 0 unless the rules keep other people's files.
 pub(crate) async fn find_changed(pass: &Arc<Pass>) -> Result<u64, TransferError> {
     let mut after = None;
     let mut count = 0;
@@ -128,7 +140,8 @@ pub(crate) async fn find_changed(pass: &Arc<Pass>) -> Result<u64, TransferError>
     Ok(count)
 }
 
-/// Determines the unknown owner of a target's file by reading the file's contents.
+/// Reads a file at the target to find out whether it still has the contents that Fluvial wrote. Stores the resulting
+/// owner in the plan, and returns it.
 pub(crate) async fn identify(pass: &Arc<Pass>, path: &RelativePath) -> Result<Owner, TransferError> {
     let owner = match pass.at_target.get(path)? {
         Some(target_row) if !is_as_written(pass, &target_row).await? => Owner::Other,

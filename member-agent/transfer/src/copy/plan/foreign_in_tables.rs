@@ -31,16 +31,19 @@ const WITHHELD: &str = "withheld, because its table has a commit that Fluvial di
 /// What a pass does with an entry of the target that the source lacks and that Fluvial did not write.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Fate {
+    /// It stays, and does not affect any table.
     OutsideTables,
+    /// It stays inside a table or marked directory, whose readers see it.
     Stays,
     Removed,
 }
 
-/// Whether a path is one of those under which Fluvial keeps claims, earlier versions and exports of the catalog.
+/// Whether a path holds Fluvial's own bookkeeping: ownership claims, earlier versions or exports of the catalog.
 fn is_own_record(path: &str) -> bool {
     path.split('/').next() == Some(CATALOG_DIRECTORY) || own_names::has_prefix(path)
 }
 
+/// Plans what happens to the target's entries that Fluvial did not write, and tracks those that are commits of a table.
 pub(crate) struct ForeignInTables<'a> {
     pass: &'a Pass,
     rules: MirrorRules,
@@ -51,12 +54,15 @@ pub(crate) struct ForeignInTables<'a> {
     /// The sources that have include or exclude patterns. A file that the patterns leave out may exist at the source
     /// although it is not listed.
     filters: Vec<(RelativePath, Matcher)>,
+    /// Caches the result of `is_relocated` for each table.
     is_relocated: HashMap<RelativePath, bool>,
     /// The first foreign commit of each table that has one.
     commits: BTreeMap<RelativePath, RelativePath>,
 }
 
 impl<'a> ForeignInTables<'a> {
+    /// Prepares for a pass whose source has `tables`. The sources' filters are compiled only if they can matter: there
+    /// are tables, or the mirror is exact.
     pub(crate) fn new(pass: &'a Pass, tables: &'a Tables) -> Result<Self, TransferError> {
         let rules = pass.job.mode.rules();
         let mut filters = Vec::new();
@@ -70,6 +76,7 @@ impl<'a> ForeignInTables<'a> {
         let rules = rules.unwrap_or_default();
         let is_relocated = HashMap::new();
         let commits = BTreeMap::new();
+        // An empty source does not clear the volume, unless the rules allow that.
         let clears_volume = pass.job.is_volume
             && rules.delete_foreign
             && !rules.is_exact
@@ -90,15 +97,16 @@ impl<'a> ForeignInTables<'a> {
         is_own_record(target_row.path.as_str()) || self.filters.iter().any(skips)
     }
 
-    /// Whether an entry stays even in an exact mirror. A filter does not protect a directory that is `in_the_way` of a
-    /// file, only the entries inside it.
+    /// Whether even an exact mirror must keep this entry, because it is Fluvial's own bookkeeping or a filter excludes
+    /// it. A filter does not protect a directory that is `in_the_way` of a file.
     pub(crate) fn is_exempt(&self, target_row: &Listed, in_the_way: bool) -> bool {
         let key = raw_keys::key_of(&target_row.path);
         let name = key.as_deref().unwrap_or(target_row.path.as_str());
         self.exempts(name, target_row.entry.is_directory() || name.ends_with('/'), in_the_way)
     }
 
-    /// Whether the entry with this key stays even in an exact mirror. The key need not be a valid path.
+    /// Whether even an exact mirror must keep the entry with this key, because it is Fluvial's own bookkeeping or a
+    /// filter excludes it. The key need not be a valid path.
     pub(crate) fn exempts_key(&self, key: &str) -> bool {
         self.exempts(key, key.ends_with('/'), false)
     }
@@ -113,8 +121,10 @@ impl<'a> ForeignInTables<'a> {
         is_own_record(name) || (!(is_directory && in_the_way) && self.filters.iter().any(excludes))
     }
 
-    /// Whether Fluvial has relocated this Iceberg table in the copy. Extra commits do no harm there: a catalog decides
-    /// what readers see, and the next relocation starts from the source's commits again.
+    /// Whether `table` is an Iceberg table that Fluvial has relocated, by adding metadata files with the copy's paths.
+    ///
+    /// Extra commits do no harm there: a catalog decides what readers see, and the next relocation starts from the
+    /// source's commits again.
     fn is_relocated(&mut self, table: &RelativePath) -> Result<bool, TransferError> {
         if !self.tables.has_format(table, ICEBERG) {
             return Ok(false);
@@ -131,7 +141,8 @@ impl<'a> ForeignInTables<'a> {
         Ok(has_relocated_files)
     }
 
-    /// Plans the removal of an entry. One that is `in_the_way` of a write is removed first.
+    /// Plans and counts the removal of an entry that Fluvial did not write. If it is `in_the_way` of a write, it is
+    /// removed before the writes.
     pub(crate) fn remove(
         &self,
         target_row: &Listed,
@@ -142,7 +153,8 @@ impl<'a> ForeignInTables<'a> {
         self.count_removal(target_row, changes)
     }
 
-    /// Counts a planned removal as that of somebody else's entry.
+    /// Records that an entry planned for removal is somebody else's. A file is also counted in `changes`, and named in
+    /// the report of a dry run.
     pub(crate) fn count_removal(&self, target_row: &Listed, changes: &mut Changes) -> Result<(), TransferError> {
         let is_file = !target_row.entry.is_directory();
         self.pass.steps.set_owner(&target_row.path, Owner::Other)?;
@@ -168,6 +180,7 @@ impl<'a> ForeignInTables<'a> {
         if self.rules.delete_foreign {
             return self.remove(target_row, false, changes).map(|()| Fate::Removed);
         }
+        // Temporary files, and extra files in a relocated table, do not affect readers.
         if is_temporary(&path.as_str()[table.as_str().len()..]) || self.is_relocated(&table)? {
             return Ok(Fate::OutsideTables);
         }
@@ -190,8 +203,8 @@ impl<'a> ForeignInTables<'a> {
         Ok(())
     }
 
-    /// Removes from the plan all writes into tables that have foreign commits, and reports those tables. The report
-    /// also holds back the pass's removals.
+    /// Cancels all planned writes into tables that have a commit that Fluvial did not write, and reports them as
+    /// refused. These failures also make the pass skip its removals.
     pub(crate) fn stop_tables(self, changes: &mut Changes) -> Result<(), TransferError> {
         let pass = self.pass;
         for (table, commit) in self.commits {

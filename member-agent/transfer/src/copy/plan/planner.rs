@@ -27,8 +27,10 @@ const OBSTRUCTED: &str = "the target has somebody else's file or directory in it
 const EMPTY: &str = "an empty directory";
 const NOT_REMOVED: &str = "the target has a file or directory in its place that --no-delete or a filter keeps there";
 
-/// Whether a path is the raw key of an object `a` beside `a/b`, in a directory that the target refuses. If `a` were
-/// written without `a/b`, it would be listed as a plain file, and its raw key would seem to be missing.
+/// Whether `path` stands for an object `a` that exists beside `a/b`, inside a directory that the target refuses.
+///
+/// Such an object must not be written: without `a/b`, the target would list it as a plain file, and its escaped path
+/// would seem to be missing.
 fn is_key_in_refused_directory(pass: &Pass, path: &RelativePath) -> Result<bool, TransferError> {
     let parent = raw_keys::shadowed_path(path).and_then(|shadowed| shadowed.parent());
     for directory in std::iter::successors(parent, RelativePath::parent) {
@@ -49,15 +51,17 @@ pub(crate) fn plan(pass: &Pass, source_tables: &Tables) -> Result<(Changes, Traf
     let in_tables = ForeignInTables::new(pass, source_tables)?;
     let mut planner = Planner { pass, changes: Changes::default(), in_previous: 0, estimate, in_tables };
     let Pass { listing, at_target, .. } = pass;
+    // A pass that looks only at changed paths must also look at every path that either listing reports.
     if at_target.tracks_changes() {
         at_target.mark_changed(&[listing.reported_paths()?, at_target.reported_paths()?].concat())?;
     }
     let scope = Scope::of(listing, at_target)?;
     planner.count_outside(&scope)?;
-    planner.removals(&scope)?;
-    planner.writes(&scope)?;
+    planner.plan_removals(&scope)?;
+    planner.plan_writes(&scope)?;
     let Planner { mut changes, in_previous, estimate, in_tables, .. } = planner;
     in_tables.stop_tables(&mut changes)?;
+    // A new copy removes nothing, so it counts as removed the previous copy's files that the source no longer has.
     if let Some(previous) = &pass.previous
         && !pass.job.mode.is_in_place()
     {
@@ -74,8 +78,8 @@ struct OldName {
     is_likely: bool,
 }
 
-/// Enters the files of an earlier pass's manifest into a journal that has not seen that pass. The rows get no tags, so
-/// each file is read before it is trusted.
+/// Enters the files of an earlier pass's manifest into the journal, unless the journal has that pass already. The new
+/// records have no tags, so each file is read before it is trusted.
 fn record_manifest(pass: &Pass, root: Root) -> Result<(), TransferError> {
     let journal = &pass.journal;
     let job = &pass.job.id;
@@ -111,8 +115,8 @@ fn record_manifest(pass: &Pass, root: Root) -> Result<(), TransferError> {
     journal.start(job, &pass.job.target.redacted(), Some(root))
 }
 
-/// Clears `top` if `path` is no longer inside that directory.
-fn leave(top: &mut Option<RelativePath>, path: &RelativePath) {
+/// Sets `top` to `None` unless `path` is that directory or lies inside it.
+fn clear_if_outside(top: &mut Option<RelativePath>, path: &RelativePath) {
     top.take_if(|top| path.strip_prefix(top).is_none());
 }
 
@@ -126,7 +130,8 @@ struct Planner<'a> {
 }
 
 impl Planner<'_> {
-    /// Counts the files outside the scope, which are all in the mirror and unchanged.
+    /// Counts the files outside `scope` as unchanged. A partial scope holds every changed path, so those files are
+    /// already in the mirror.
     fn count_outside(&mut self, scope: &Scope) -> Result<(), TransferError> {
         let (pass, Scope::Only(_)) = (self.pass, scope) else { return Ok(()) };
         let all = pass.listing.sums()?;
@@ -143,8 +148,8 @@ impl Planner<'_> {
         Ok(())
     }
 
-    /// Plans what happens to the entries that the target has and the source lacks.
-    fn removals(&mut self, scope: &Scope) -> Result<(), TransferError> {
+    /// Decides for each entry that only the target has whether it is removed, kept or reported.
+    fn plan_removals(&mut self, scope: &Scope) -> Result<(), TransferError> {
         let pass @ Pass { job, journal, .. } = self.pass;
         let mut at_target = scope.rows(&pass.at_target);
         let mut source_rows = scope.rows(&pass.listing);
@@ -160,12 +165,14 @@ impl Planner<'_> {
         while let Some(target_row) = at_target.next()? {
             let path = &target_row.path;
             let is_directory = target_row.entry.is_directory();
-            [&mut conflict, &mut foreign, &mut unknown].into_iter().for_each(|top| leave(top, path));
+            [&mut conflict, &mut foreign, &mut unknown].into_iter().for_each(|top| clear_if_outside(top, path));
             let row = source_rows.seek(path)?;
             let reported = if has_report && unknown.is_none() { pass.listing.reported(path)? } else { None };
             if reported.is_some_and(|reason| reason.is_failure() || (row.is_none() && job.mode.is_in_place())) {
                 unknown = Some(path.clone());
             }
+
+            // Skip the entries that the source has too, and note where a file and a directory conflict.
             match row {
                 Some(row) if row.entry.is_directory() == is_directory => continue,
                 _ if verbatim::stays(pass, &target_row)? => {
@@ -181,8 +188,11 @@ impl Planner<'_> {
                 retained.add(&target_row)?;
                 continue;
             }
+
+            // Keep, remove or report the entry, depending on who wrote it and on the mirror's rules.
             let done = journal.done_file(&job.id, path)?;
-            // Whatever lies in a new copy that nobody shares is Fluvial's. Elsewhere, the journal has to show that.
+            // Everything in an unshared new copy is Fluvial's. In any other target, the journal has to show that
+            // Fluvial wrote the entry.
             let is_ours = done.as_ref().is_some_and(|done| done.entry.is_directory() == is_directory)
                 || !(job.mode.is_in_place() || job.shares_target)
                 || journal.has_intent(&job.id, path)?
@@ -256,7 +266,7 @@ impl Planner<'_> {
 
     /// Decides for each entry of the source whether it must be written, and stores those steps. Entries that the target
     /// cannot take are reported instead.
-    fn writes(&mut self, scope: &Scope) -> Result<(), TransferError> {
+    fn plan_writes(&mut self, scope: &Scope) -> Result<(), TransferError> {
         let pass = self.pass;
         let mut rows = scope.rows(&pass.listing);
         let mut at_target = scope.rows(&pass.at_target);
@@ -264,9 +274,10 @@ impl Planner<'_> {
         let target_has_report = pass.at_target.has_report()?;
         let mut recorded = pass.journal.done_files(&pass.job.id, scope);
         let mut page = Vec::new();
+        // Set while the loop is inside a directory that cannot be written. Everything in it is refused too.
         let mut obstructed = None;
         while let Some(row) = rows.next()? {
-            leave(&mut obstructed, &row.path);
+            clear_if_outside(&mut obstructed, &row.path);
             let listed = at_target.seek(&row.path)?;
             let is_directory = row.entry.is_directory();
             let reported = if has_report { pass.listing.reported(&row.path)? } else { None };
@@ -285,6 +296,8 @@ impl Planner<'_> {
                 obstructed.get_or_insert(row.path);
                 continue;
             }
+
+            // Decide whether the entry must be written, unless the target refuses its name.
             let target_row = listed.filter(|target_row| target_row.entry.is_directory() == is_directory);
             let done = if target_row.is_some() { recorded.seek(&row.path)? } else { None };
             let refusal = if target_row.is_none() { pass.target.refuses_name(&row.path) } else { None };
@@ -298,9 +311,9 @@ impl Planner<'_> {
                     if target_row.is_none() && reported.is_none() {
                         self.name_if_empty(&pass.listing, &row.path, FileReason::Added)?;
                     }
-                    self.directory(&row, target_row, done)?
+                    self.plan_directory(&row, target_row, done)?
                 }
-                _ => self.file(&row, target_row, done, reported.is_some_and(FileReason::is_failure))?,
+                _ => self.plan_file(&row, target_row, done, reported.is_some_and(FileReason::is_failure))?,
             };
             if needs_write {
                 page.push(row);
@@ -314,7 +327,7 @@ impl Planner<'_> {
 
     /// Whether a directory of the source has to be created at the target, or to have its mode set. `target_row` is the
     /// target's directory at its path, and `done` the journal's record of it.
-    fn directory(
+    fn plan_directory(
         &self,
         row: &Listed,
         target_row: Option<Listed>,
@@ -322,12 +335,15 @@ impl Planner<'_> {
     ) -> Result<bool, TransferError> {
         let pass = self.pass;
         verbatim::report_marker(pass, row, target_row.as_ref())?;
+        // Evaluated only when needed, because it queries the listing.
         let is_empty = || pass.listing.has_children(&row.path).map(|has| !has);
         match (pass.job.mode, target_row, done) {
             (Mode::Check, None, _) if pass.job.is_read_only() && is_empty()? => {
                 pass.report(&row.path, FileReason::Missing, "the directory is missing").map(|()| false)
             }
             (Mode::Check, target_row, _) => Ok(target_row.is_none() && !pass.job.is_read_only()),
+            // A directory that is already mirrored needs work if it has changed at the source, or is wrong at the
+            // target.
             (Mode::Mirror { .. }, Some(target_row), Some(done @ DoneFile { entry: Entry::Directory { mode }, .. })) => {
                 Ok(!pass.is_unchanged(row, &done)
                     || match pass.target.verify_detail() {
@@ -345,7 +361,7 @@ impl Planner<'_> {
     /// Counts a file or link of the source, and returns whether it needs any work. `target_row` is the target's entry
     /// at its path, and `done` the journal's record of that entry. `has_failed` says that the listing reports it as
     /// failed.
-    fn file(
+    fn plan_file(
         &mut self,
         row: &Listed,
         target_row: Option<Listed>,
@@ -365,13 +381,15 @@ impl Planner<'_> {
         let same_size = target_row.as_ref().filter(|target_row| target_row.size() == row.size());
         let is_copied = done.as_ref().is_some_and(|done| is_unchanged(done) && is_intact(done));
         let is_in_previous = !pass.job.mode.is_in_place() && previous.as_ref().is_some_and(is_unchanged);
+
+        // A file that the source cannot provide is skipped, unless a copy has it already.
         if has_failed && !(is_copied || is_in_previous) {
             if pass.listing.reported(&row.path)? == Some(FileReason::Archived) {
-                self.archived(row, target_row.is_some())?;
+                self.count_archived(row, target_row.is_some())?;
             }
             // The failed file may have been renamed at the source. Its old name at the target would then be the only
             // readable copy, so that stays.
-            if target_row.is_none() && self.pair(row)?.is_some() && pass.steps.keep_old_name(&row.path)? {
+            if target_row.is_none() && self.plan_rename_to(row)?.is_some() && pass.steps.keep_old_name(&row.path)? {
                 pass.tally().held_back += 1;
             }
             return Ok(false);
@@ -392,6 +410,8 @@ impl Planner<'_> {
             pass.meter.reused(1, row.entry.totals().bytes);
             return Ok(false);
         }
+
+        // The file needs work. Count it as reused from the previous copy, to be compared, changed or new.
         match same_size {
             _ if is_in_previous => {
                 self.changes.unchanged += 1;
@@ -404,12 +424,13 @@ impl Planner<'_> {
             _ => self.count_new_path(row)?,
         }
         if let Some(target_row) = target_row {
-            self.overwrite(row, &target_row, done.as_ref())?;
+            self.note_owner(row, &target_row, done.as_ref())?;
         }
         Ok(true)
     }
 
-    /// Counts a file that the target may have already as `target_row`, and estimates the cost of finding that out.
+    /// Counts a file that must be compared with `target_row`, which has the same path and size. Adds the traffic of
+    /// that comparison to the estimate.
     fn count_comparison(
         &mut self,
         row: &Listed,
@@ -417,6 +438,7 @@ impl Planner<'_> {
         done: Option<&DoneFile>,
     ) -> Result<(), TransferError> {
         let pass = self.pass;
+        // If the store can copy and verify the file server-side, it is copied again instead of being read.
         if pass.proving_store(row).is_some() {
             self.estimate.transfer(row);
         } else {
@@ -434,7 +456,7 @@ impl Planner<'_> {
 
     /// Counts a file whose path the target lacks. It is either new, or a file of the target under a new name.
     fn count_new_path(&mut self, row: &Listed) -> Result<(), TransferError> {
-        match self.pair(row)? {
+        match self.plan_rename_to(row)? {
             Some(OldName { path: old, is_likely: true }) => {
                 self.count(row, FileReason::Renamed, &format!("from {old}"))
             }
@@ -451,9 +473,9 @@ impl Planner<'_> {
         }
     }
 
-    /// Counts an archived object. One that is to be restored counts as a transfer too, so that prices and limits cover
-    /// it.
-    fn archived(&mut self, row: &Listed, replaces: bool) -> Result<(), TransferError> {
+    /// Counts an archived object. If it is to be restored, it also counts as a transfer, so that prices and limits
+    /// cover it. `replaces` says that the target has a file at its path.
+    fn count_archived(&mut self, row: &Listed, replaces: bool) -> Result<(), TransferError> {
         self.estimate.archived(row);
         if self.pass.job.options.restore_archived.is_none() {
             return Ok(());
@@ -465,8 +487,9 @@ impl Planner<'_> {
         )
     }
 
-    /// Records who owns the target's file that a step replaces or takes over.
-    fn overwrite(&mut self, row: &Listed, target_row: &Listed, done: Option<&DoneFile>) -> Result<(), TransferError> {
+    /// Finds out who wrote `target_row`, which the source's `row` will replace or take over. Unless that is Fluvial,
+    /// stores the owner in the plan, and counts and reports the file as needed.
+    fn note_owner(&mut self, row: &Listed, target_row: &Listed, done: Option<&DoneFile>) -> Result<(), TransferError> {
         let owner = foreign::owner(self.pass, target_row, done)?;
         match owner {
             Owner::Fluvial => return Ok(()),
@@ -483,7 +506,7 @@ impl Planner<'_> {
 
     /// Looks among the planned removals for a file that the source may have renamed to `row`. If there is one, plans a
     /// rename in place of that removal, and returns the old name.
-    fn pair(&mut self, row: &Listed) -> Result<Option<OldName>, TransferError> {
+    fn plan_rename_to(&mut self, row: &Listed) -> Result<Option<OldName>, TransferError> {
         let pass = self.pass;
         // Only a mirror's regular files are renamed, and only while a planned removal is left to match.
         let (Entry::File(file), 1.., Mode::Mirror { rules, .. }) = (&row.entry, self.changes.removed, pass.job.mode)
@@ -494,6 +517,7 @@ impl Planner<'_> {
             return Ok(None);
         }
         let has_checksum = pass.sources[row.mount].backend.tag_identifies_contents(&row.tag);
+        // The ways to recognize the file under its old name, the most reliable first.
         let resemblances = match (file.digest, pass.detail(row)) {
             (Some(digest), _) => [Some(Resemblance::Digest(digest)), None],
             (None, detail) => [
@@ -539,7 +563,8 @@ impl Planner<'_> {
         if job.dry_run { pass.report(directory, reason, EMPTY) } else { pass.name_change(directory, reason, EMPTY) }
     }
 
-    /// Counts a step, and names it in the report of a dry run.
+    /// Counts a planned step of the kind `reason`, and adds its traffic to the estimate. A dry run also names it in the
+    /// report, with `message`.
     fn count(&mut self, row: &Listed, reason: FileReason, message: &str) -> Result<(), TransferError> {
         let changes = &mut self.changes;
         let counter = match reason {

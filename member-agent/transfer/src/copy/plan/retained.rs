@@ -22,15 +22,16 @@ pub(crate) const FOREIGN: &str = "Fluvial did not put it at the target, so it st
 /// The directory that `fsck` keeps at the top of a volume. It is neither removed nor reported.
 pub(crate) const LOST_AND_FOUND: &str = "lost+found";
 
-/// Plans the entries that stay. It must be given entries in path order.
+/// Tracks the entries that stay at the target although the source lacks them. It must be given entries in path order.
 pub(crate) struct Retained<'a> {
     pass: &'a Pass,
     filters: Vec<(&'a RelativePath, Matcher)>,
-    /// The directories whose removal is planned, and that may enclose the next entry.
+    /// The directories around the current entry whose removal is planned.
     leaving: Vec<RelativePath>,
 }
 
 impl<'a> Retained<'a> {
+    /// Compiles the job's filters, and sorts them so that the most deeply mounted source comes first.
     pub(crate) fn new(pass: &'a Pass) -> Result<Self, TransferError> {
         let mut filters = Vec::new();
         for (top, filter) in &pass.job.filters {
@@ -40,7 +41,8 @@ impl<'a> Retained<'a> {
         Ok(Self { pass, filters, leaving: Vec::new() })
     }
 
-    /// Whether the filter of the innermost source around an entry would keep it out of the listing.
+    /// Whether a filter excludes this entry of the target. The filter that applies is that of the most deeply mounted
+    /// source that contains the entry.
     pub(crate) fn is_excluded(&self, target_row: &Listed) -> bool {
         if let Some(key) = raw_keys::key_of(&target_row.path) {
             return self.excludes_key(&key);
@@ -52,8 +54,8 @@ impl<'a> Retained<'a> {
         })
     }
 
-    /// Whether the filter of the innermost source around a key excludes it. The key need not be a valid path; that of a
-    /// directory marker ends with a slash.
+    /// Whether a filter excludes this key, using the filter of the most deeply mounted source that contains it. The key
+    /// need not be a valid path, and ends with a slash for a directory marker.
     pub(crate) fn excludes_key(&self, key: &str) -> bool {
         let is_marker = key.ends_with('/');
         let source = self.filters.iter().find_map(|(top, matcher)| Some((raw_keys::key_below(top, key)?, matcher)));
@@ -63,19 +65,20 @@ impl<'a> Retained<'a> {
         })
     }
 
-    /// Notes that the removal of a directory is planned.
+    /// Notes that the removal of a directory is planned, so that `add` can cancel it if an entry inside has to stay.
     pub(crate) fn note_removal(&mut self, directory: &RelativePath) {
         self.leaving.retain(|above| directory.strip_prefix(above).is_some());
         self.leaving.push(directory.clone());
     }
 
-    /// Leaves an entry where it is, with the directories above it.
+    /// Keeps an entry at the target, and cancels the planned removal of the directories above it.
     pub(crate) fn add(&mut self, target_row: &Listed) -> Result<(), TransferError> {
         let Pass { job, steps, blocks, .. } = self.pass;
         for above in self.leaving.drain(..).filter(|above| target_row.path.strip_prefix(above).is_some()) {
             steps.cancel_removal(&above)?;
         }
-        // A file of the previous version leaves the manifest now, so it must be saved for the kept versions.
+        // If the previous version may have this file, plan to save it for the earlier versions that the mirror keeps,
+        // because the new manifest will not have it.
         if let Mode::Mirror { previous: Some(root), .. } = job.mode
             && job.keep.is_some()
             && !matches!(lookup(root, &target_row.path, &blocks.getter()), Ok(None))
@@ -86,8 +89,8 @@ impl<'a> Retained<'a> {
     }
 }
 
-/// Saves the retained files for the kept versions that need them. These files stay at the target but leave its
-/// manifest, so readers of kept versions will look for them only among the saved files.
+/// Saves a copy of each file that stays at the target but leaves its manifest. Readers of earlier versions look for
+/// such a file only among the saved files.
 pub(crate) async fn set_aside(pass: &Arc<Pass>, _: &Permit) -> Result<(), TransferError> {
     let mut after = None;
     loop {

@@ -16,6 +16,7 @@ const MAX_SLICES: u64 = 16;
 const MIN_SLICE_BYTES: u64 = 4 << 10;
 const MAX_SLICE_BYTES: u64 = 256 << 10;
 
+/// A range of bytes of one file that is read as a sample.
 struct Slice {
     file: Listed,
     offset: u64,
@@ -24,8 +25,8 @@ struct Slice {
     weight: u64,
 }
 
-/// Returns the number and the length of the slices that are sampled from `total_bytes`.
-fn shape(total_bytes: u64) -> (u64, u64) {
+/// Returns the number of slices to sample and their length in bytes. Together they cover at most 1% of `total_bytes`.
+fn slice_count_and_length(total_bytes: u64) -> (u64, u64) {
     let budget = total_bytes / 100;
     let length = (budget / MAX_SLICES).clamp(MIN_SLICE_BYTES, MAX_SLICE_BYTES);
     ((budget / length).min(MAX_SLICES), length)
@@ -51,7 +52,7 @@ pub(crate) async fn relayed_percent(pass: &Arc<Pass>) -> Result<Option<u64>, Tra
 /// Chooses the slices to sample, at evenly spaced positions in the bytes of all planned writes.
 fn choose(pass: &Pass) -> Result<Vec<Slice>, TransferError> {
     let total_bytes = pass.steps.writes.sums()?.bytes;
-    let (count, length) = shape(total_bytes);
+    let (count, length) = slice_count_and_length(total_bytes);
     let mut slices: Vec<Slice> = Vec::new();
     if count == 0 {
         return Ok(slices);
@@ -63,6 +64,7 @@ fn choose(pass: &Pass) -> Result<Vec<Slice>, TransferError> {
     while let Some(row) = rows.next()? {
         let size = row.entry.totals().bytes;
         while ahead < size {
+            // Round the position down to a multiple of the slice length.
             let offset = ahead / length * length;
             match slices.last_mut() {
                 Some(last) if last.file.path == row.path && last.offset == offset => last.weight += 1,
@@ -72,6 +74,7 @@ fn choose(pass: &Pass) -> Result<Vec<Slice>, TransferError> {
         }
         ahead -= size;
     }
+    // Drop the slices of files that no source has, which cannot be read.
     slices.retain(|slice| slice.file.mount != Listed::NOWHERE);
     Ok(slices)
 }
@@ -91,7 +94,7 @@ mod tests {
             (1 << 40, (16, 256 << 10)),
         ];
         for (total_bytes, expected) in cases {
-            assert_eq!(shape(total_bytes), expected, "{total_bytes}");
+            assert_eq!(slice_count_and_length(total_bytes), expected, "{total_bytes}");
         }
     }
 }

@@ -6,6 +6,7 @@ use crate::backend::objects::Objects;
 use crate::copy::state::pass::Pass;
 use crate::records::listing::Listed;
 
+/// Accumulates the traffic that the steps of a plan will cause.
 pub(crate) struct Estimate<'a> {
     pass: &'a Pass,
     traffic: Traffic,
@@ -16,8 +17,10 @@ impl<'a> Estimate<'a> {
         Self { pass, traffic: Traffic { read: vec![Payload::default(); pass.sources.len()], ..Traffic::default() } }
     }
 
-    /// Returns the estimate. Listings know only the total size of the objects with a retrieval fee, so the estimate
-    /// assumes that those objects are the ones that are read.
+    /// Completes and returns the estimate, including the bytes that incur a retrieval fee at each source.
+    ///
+    /// A listing knows only the total size of the objects with such a fee, so the estimate assumes that those are read
+    /// first.
     pub(crate) fn finish(mut self) -> Traffic {
         let sources = self.pass.sources.iter().zip(&self.traffic.read);
         let copied = self.traffic.copied.bytes;
@@ -80,9 +83,11 @@ impl<'a> Estimate<'a> {
         let Pass { job, sources, target, .. } = self.pass;
         let file = self.in_parts(row);
         let is_same_store = || sources.get(row.mount).is_some_and(|source| target.copies_from(&*source.backend));
+        // A new copy can take a file with a known digest from the same store in a single request.
         if row.entry.digest().is_some() && !job.mode.is_in_place() && is_same_store() {
             self.traffic.copied += Payload { requests: 1, ..file };
         } else if self.pass.proving_store(row).is_some() {
+            // The store can copy the file server-side, part by part, and verify it itself.
             self.traffic.copied += file;
         } else {
             self.read(row);

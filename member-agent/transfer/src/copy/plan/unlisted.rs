@@ -1,8 +1,8 @@
-//! Entries of the target that no listing can hold: special files, names that are not UTF-8, and odd keys in a pass
-//! without raw keys. Only the report of the target's listing names them.
+//! Handles the target's *unlisted* entries, which cannot be rows of a listing: special files, names that are not UTF-8,
+//! and keys that are not valid paths (unless the pass copies those). Only the listing's report names them.
 //!
-//! An exact mirror loses those that the source lacks, like any other file. Invariant: nothing is removed that may hold
-//! other entries, because no limit could count those.
+//! An exact mirror removes those that the source lacks, like any other file. Invariant: an entry that may contain other
+//! entries is never removed, because its contents could not be counted against the limit on removals.
 
 use fluvial_base::file_report::{FileReason, ReportedFile};
 use fluvial_base::transfer::Changes;
@@ -17,8 +17,8 @@ use crate::copy::state::pass::Pass;
 use crate::copy::state::verbatim;
 use crate::records::listing::Listed;
 
-/// Plans the removal of the unlisted entries that an exact mirror must not keep. Of the remaining ones, reports those
-/// that are somebody else's.
+/// Plans for the target's entries that cannot be rows of a listing, such as special files. An exact mirror removes
+/// those that the source lacks. Others are reported as foreign.
 pub(crate) fn plan(
     pass: &Pass,
     retained: &Retained<'_>,
@@ -26,7 +26,8 @@ pub(crate) fn plan(
     changes: &mut Changes,
 ) -> Result<(), TransferError> {
     let Pass { job, listing, .. } = pass;
-    // A check compares with a version, which has no raw keys. So in a bucket it cannot tell who has written one.
+    // Skip new copies, and checks of a bucket. A check compares with a manifest, which omits keys that are not valid
+    // paths, so it cannot tell who wrote such a key.
     if !job.mode.is_in_place() || (job.mode == Mode::Check && pass.target.keeps_attributes()) {
         return Ok(());
     }
@@ -57,7 +58,8 @@ pub(crate) fn plan(
     })
 }
 
-/// The directories around an entry. For a marker, that includes its own.
+/// Returns the directories that contain the entry `name`, outermost first. For a directory marker `a/b/`, these are `a`
+/// and `a/b`.
 fn directories_around(name: &str) -> impl Iterator<Item = &str> {
     name.match_indices('/').map(|(end, _)| &name[..end])
 }
@@ -66,7 +68,7 @@ fn directories_around(name: &str) -> impl Iterator<Item = &str> {
 /// name, if there is one.
 fn is_removable(pass: &Pass, entry: &ReportedFile, row: Option<&Listed>) -> Result<bool, TransferError> {
     let capabilities = pass.target.capabilities();
-    let can_name = if capabilities.has_directories() {
+    let is_removable_kind = if capabilities.has_directories() {
         skipped::is_special_file(entry) || (entry.message == NOT_UTF8 && capabilities.is_local)
     } else {
         // When a given version is copied, the source's other keys are unknown, so none can be shown to be missing
@@ -78,10 +80,11 @@ fn is_removable(pass: &Pass, entry: &ReportedFile, row: Option<&Listed>) -> Resu
     let is_replaced = row.is_some_and(|row| !row.entry.is_directory());
     let marked =
         entry.path.strip_suffix('/').map(|directory| pass.listing.entry_named(directory)).transpose()?.flatten();
-    if !can_name || is_replaced || marked.is_some() {
+    if !is_removable_kind || is_replaced || marked.is_some() {
         return Ok(false);
     }
     for directory in directories_around(&entry.path) {
+        // If the source could not list a directory above the entry, the entry may still exist there.
         let is_unknown = |reason: FileReason| reason.is_failure() || reason == FileReason::Unsupported;
         if pass.listing.reason_of(directory)?.is_some_and(is_unknown) {
             return Ok(false);
@@ -90,8 +93,8 @@ fn is_removable(pass: &Pass, entry: &ReportedFile, row: Option<&Listed>) -> Resu
     Ok(true)
 }
 
-/// Plans the removal of an entry that no listing can hold, before the writes if it blocks one. `row` is the source's
-/// directory of the same name, if there is one.
+/// Plans the removal of an unlisted entry, such as a special file. It is removed before the writes if it blocks one.
+/// `row` is the source's directory of the same name, if there is one.
 fn plan_removal(pass: &Pass, entry: &ReportedFile, row: Option<&Listed>) -> Result<(), TransferError> {
     let mut is_in_the_way = false;
     // Only in a folder can the entry be in the way. In a bucket, no key prevents another from being written.

@@ -1,8 +1,8 @@
 //! Keeps the compaction and vacuum of tables from stopping a pass that would remove too many files.
 //!
 //! A removal from a table is *routine* if the table's commits show that the file is no longer needed. It then does not
-//! count against the default limit. Any other removal is *doubtful*: a follower leaves it to a later pass, and copies
-//! the new commits meanwhile. Commits are read only if the limit would be exceeded.
+//! count against the default limit. Any other removal is *doubtful*: a sync that keeps running leaves it to a later
+//! pass, and copies the new commits meanwhile. Commits are read only if the limit would be exceeded.
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
@@ -23,19 +23,24 @@ use crate::copy::state::tables::{Tables, for_rows_below};
 use crate::records::listing::Listed;
 use crate::records::table_formats::{Commit, DELTA, LANCE, Role};
 
-/// The limits on how many of a table's commits are read, starting from the newest.
+/// The most commits of one table that are read, starting from the newest.
 const MAX_COMMITS: usize = 2000;
+/// The most bytes of commits that are read for one table.
 const MAX_BYTES: u64 = 64 << 20;
 const CONCURRENT_READS: usize = 16;
 
-/// A table that the source still has, and that loses files.
+/// A table that the source still has, and from which the pass plans to remove files.
 struct Losing {
     removals: Vec<Listed>,
     /// The source's commits, from the newest.
     commits: Vec<(Listed, Commit)>,
 }
 
-/// If a plan would remove too many files, stops counting the removals that are routine maintenance of tables.
+/// If a plan would exceed the limit on removals, exempts those that are routine maintenance of tables, by counting them
+/// in `planned.vacuumed`.
+///
+/// The other removals from tables are doubtful. If the rules allow it, they are deferred when that brings the plan
+/// within the limit.
 pub(crate) async fn excuse(
     pass: &Arc<Pass>,
     source_tables: Arc<Tables>,
@@ -48,13 +53,14 @@ pub(crate) async fn excuse(
     if !removes_too_many(planned) {
         return Ok(());
     }
+    // Exemptions apply only to the default limit, not to one that the user has set.
     if rules.max_delete.is_none() {
         let tables = source_tables.clone();
         planned.vacuumed += pass.blocking(move |pass| foreign_in_tables(pass, &tables)).await?;
     }
     let mut doubtful = Vec::new();
     for table in pass.blocking(move |pass| losing_tables(pass, &source_tables)).await? {
-        let evidence = if rules.max_delete.is_none() { Some(evidence(pass, &table).await?) } else { None };
+        let evidence = if rules.max_delete.is_none() { Some(read_evidence(pass, &table).await?) } else { None };
         for target_row in table.removals {
             match &evidence {
                 _ if pass.steps.owner(&target_row.path)? == Owner::Other => {}
@@ -94,8 +100,8 @@ fn defer(pass: &Pass, path: &RelativePath) -> Result<(), TransferError> {
     pass.steps.keep(path)
 }
 
-/// Finds the tables that lose files. Tables that lose their newest commit are left out, because no vacuum removes that
-/// commit.
+/// Returns the tables from which the pass plans to remove files. A table whose newest commit would be removed is left
+/// out, because no vacuum removes that commit.
 fn losing_tables(pass: &Pass, tables: &Tables) -> Result<Vec<Losing>, TransferError> {
     let mut removals = BTreeMap::<_, Vec<_>>::new();
     if tables.is_empty() {
@@ -128,20 +134,22 @@ fn losing_tables(pass: &Pass, tables: &Tables) -> Result<Vec<Losing>, TransferEr
 
 /// What a table's commits say about its files.
 struct Evidence {
-    /// The version before which no commit is needed.
+    /// The version of the newest snapshot. Older commits are no longer needed.
     snapshot: Option<u128>,
     data: Data,
 }
 
+/// What the commits reveal about which data files a table still needs.
 enum Data {
     /// The names of the files that Delta's commits remove.
     Removed(HashSet<String>),
-    /// The names of the lost files that Lance's newest manifest still has.
+    /// The names of the files planned for removal that Lance's newest manifest may still refer to.
     Needed(HashSet<String>),
     Unknown,
 }
 
-fn name(path: &str) -> &str {
+/// Returns the last component of a path.
+fn file_name(path: &str) -> &str {
     path.rsplit('/').next().unwrap_or(path)
 }
 
@@ -153,8 +161,8 @@ impl Evidence {
             (Some(role), _) => {
                 role == Role::Summary || role.version().is_some_and(|version| Some(version) < self.snapshot)
             }
-            (None, Data::Removed(names)) => names.contains(name(path.as_str())),
-            (None, Data::Needed(names)) => !names.contains(name(path.as_str())),
+            (None, Data::Removed(names)) => names.contains(file_name(path.as_str())),
+            (None, Data::Needed(names)) => !names.contains(file_name(path.as_str())),
             (None, Data::Unknown) => false,
         }
     }
@@ -162,13 +170,14 @@ impl Evidence {
 
 /// Reads a table's newest commits, to find out which of its files are no longer needed. Data files can be judged only
 /// for Delta Lake and Lance.
-async fn evidence(pass: &Pass, table: &Losing) -> Result<Evidence, TransferError> {
+async fn read_evidence(pass: &Pass, table: &Losing) -> Result<Evidence, TransferError> {
     let snapshot = table.commits.iter().find(|(_, commit)| matches!(commit.role, Role::Snapshot(_)));
     let (_, newest) = &table.commits[0];
     let data = match (newest.format.name, snapshot) {
         (DELTA, _) => {
             let logs =
                 table.commits.iter().filter(|(_, commit)| matches!(commit.role, Role::Log(_))).map(|(row, _)| row);
+            // Read the newest log entries, up to `MAX_COMMITS` of them and `MAX_BYTES` in total.
             let mut room = MAX_BYTES;
             let fits = |row: &&Listed| room.checked_sub(row.size()).map(|left| room = left).is_some();
             let reads: Vec<_> = logs.take(MAX_COMMITS).take_while(fits).map(|row| read(pass, row)).collect();
@@ -184,7 +193,8 @@ async fn evidence(pass: &Pass, table: &Losing) -> Result<Evidence, TransferError
     Ok(Evidence { snapshot: snapshot.and_then(|(_, commit)| commit.role.version()), data })
 }
 
-/// Reads a commit file. Returns `None` if it cannot be read, in which case it excuses no removal.
+/// Reads a commit file from the source. Returns `None` if it is unreadable, so that it cannot justify any removal. Only
+/// transient errors are returned.
 async fn read(pass: &Pass, row: &Listed) -> Result<Option<Bytes>, TransferError> {
     if row.mount == Listed::NOWHERE {
         return Ok(None);
@@ -196,6 +206,7 @@ async fn read(pass: &Pass, row: &Listed) -> Result<Option<Bytes>, TransferError>
     }
 }
 
+/// One line of a Delta Lake commit.
 #[derive(Deserialize)]
 struct Action {
     add: Option<NamedFile>,
@@ -210,7 +221,7 @@ struct NamedFile {
 /// The names of the files that the given Delta commits remove and do not add again. The commits must be in order,
 /// oldest first.
 fn removed_by<'a>(commits: impl Iterator<Item = &'a Bytes>) -> HashSet<String> {
-    let decoded = |file: &NamedFile| percent_decode_str(name(&file.path)).decode_utf8_lossy().into_owned();
+    let decoded = |file: &NamedFile| percent_decode_str(file_name(&file.path)).decode_utf8_lossy().into_owned();
     let mut removed = HashSet::new();
     for commit in commits {
         let actions: Vec<Action> =
@@ -227,7 +238,7 @@ fn removed_by<'a>(commits: impl Iterator<Item = &'a Bytes>) -> HashSet<String> {
 /// refers to other files only by numbers.
 fn named_in(manifest: &[u8], files: &[Listed]) -> HashSet<String> {
     const SUFFIX: &str = ".lance";
-    let names: HashSet<&str> = files.iter().map(|file| name(file.path.as_str())).collect();
+    let names: HashSet<&str> = files.iter().map(|file| file_name(file.path.as_str())).collect();
     let lengths: HashSet<usize> = names.iter().map(|name| name.len()).collect();
     let ends = manifest.windows(SUFFIX.len()).enumerate().filter(|(_, window)| *window == SUFFIX.as_bytes());
     // Each occurrence of the suffix may end a name, so try every length that one of the names has.
@@ -235,6 +246,7 @@ fn named_in(manifest: &[u8], files: &[Listed]) -> HashSet<String> {
         let end = at + SUFFIX.len();
         lengths.iter().filter_map(move |length| str::from_utf8(&manifest[end.checked_sub(*length)?..end]).ok())
     });
+    // Files other than data and transaction files cannot be found by name, so assume that they are needed.
     let unknown = names.iter().copied().filter(|name| !name.ends_with(SUFFIX) && !name.ends_with(".txn"));
     candidates.filter(|name| names.contains(name)).chain(unknown).map(str::to_owned).collect()
 }

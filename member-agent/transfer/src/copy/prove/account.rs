@@ -22,7 +22,8 @@ use crate::records::listing::{Listed, Listing};
 const EXCLUDED: &str = "the filter excludes it, so it stays at the target as it is";
 const RETAINED: &str = "it has left the source, and was not removed from the target";
 
-/// Counts and reports the entries that only the target has. They are all among the `unsettled` paths.
+/// Begins the pass's account (its counts of entries by class) by counting and reporting the entries that only the
+/// target has. Those are all among the `unsettled` paths.
 pub(crate) fn begin(pass: &Pass, at_target: &Listing, unsettled: &[RelativePath]) -> Result<Account, TransferError> {
     report_losses(pass)?;
     let account = Account { target: at_target.sums()?.files, ..Account::default() };
@@ -38,7 +39,8 @@ pub(crate) fn begin(pass: &Pass, at_target: &Listing, unsettled: &[RelativePath]
     Ok(extras.account)
 }
 
-/// Counts the source's entries by class, which completes the account, and returns the report with that account.
+/// Completes the account by counting the source's entries by class, and returns the report with it. Every file counts
+/// as equal unless the report says that the target lacks it.
 pub(crate) fn finish(
     pass: &Pass,
     at_target: &Listing,
@@ -66,8 +68,8 @@ pub(crate) fn finish(
             account.source += 1;
         }
         account.add(class, 1);
-        // The report names a raw key by the key itself, whereas the target's listing has it under an escaped path. So
-        // look for it there too, as for a failed file that is a raw key only at the target.
+        // The entry is outdated if the target still has something under its name. For a key that is not a valid path,
+        // the target's listing uses an escaped path, so look there too.
         let may_be_key = file.reason == FileReason::Unsupported || (is_listed && file.reason.is_failure());
         let has_key = may_be_key && at_target.get_raw(&file.path)?.is_some();
         let has_entry = has_key || target_row.is_some_and(|target_row| !target_row.entry.is_directory());
@@ -88,7 +90,7 @@ pub(crate) fn finish(
     Ok(CopyReport { account: Some(account), ..report })
 }
 
-/// Adds the attributes that files have lost in earlier runs and passes to the report.
+/// Reports the files whose attributes the target dropped in earlier runs and passes, as recorded in the journal.
 pub(crate) fn report_losses(pass: &Pass) -> Result<(), TransferError> {
     let mut after = None;
     loop {
@@ -122,13 +124,15 @@ struct Extras<'a> {
 }
 
 impl Extras<'_> {
-    /// Counts an entry of the target unless it is accounted for at the source, which has `row` at its path.
+    /// Counts and reports an entry of the target, unless it is already counted as an entry of the source. `row` is the
+    /// source's entry at the same path, if any.
     fn add(&mut self, target_row: &Listed, row: Option<&Listed>) -> Result<(), TransferError> {
         let Pass { job, listing, .. } = self.pass;
         let path = &target_row.path;
         let is_directory = target_row.entry.is_directory();
         self.enclosing.retain(|(directory, _)| path.strip_prefix(directory).is_some());
         let own_row = listing.reported(path)?;
+        // Whether the source has this entry, but it was not copied. `finish` counts such entries.
         let is_lacking = own_row
             .is_some_and(|reason| Class::of(reason).is_lacking() && !is_refused_removal(reason, row, Some(target_row)))
             || (row.is_none() && raw_keys::is_raw(path) && listing.has_left_out(path)?)
@@ -144,6 +148,7 @@ impl Extras<'_> {
         if is_directory && job.is_volume && path.as_str() == LOST_AND_FOUND {
             return Ok(());
         }
+        // A marker object that only represents one of the source's directories is not a file of the target.
         if verbatim::stands_for_directory(self.pass, path)? && !self.filters.is_excluded(target_row) {
             self.account.target -= 1;
             return Ok(());
@@ -169,7 +174,7 @@ impl Extras<'_> {
         Ok(())
     }
 
-    /// Whether the row of a directory around an entry says all that the entry's own row would.
+    /// Whether an entry needs no row in the report, because the row of an enclosing directory already says the same.
     fn is_covered(&self, path: &RelativePath, reason: FileReason) -> Result<bool, TransferError> {
         // A marker's escaped path does not lie below its directory, so `enclosing` does not apply to it. Look up its
         // directory and that directory's parents in the report instead.
@@ -181,7 +186,8 @@ impl Extras<'_> {
         Ok(self.enclosing.last().is_some_and(|(_, above)| *above == reason || Class::of(*above).is_lacking()))
     }
 
-    /// Why an entry that the source lacks is at the target. `own_row` is what the report says about it already.
+    /// Returns why the target has an entry that the source lacks, as a reason and a message for the report. `own_row`
+    /// is the reason that the report has for it already.
     fn classify(
         &self,
         target_row: &Listed,
@@ -200,7 +206,8 @@ impl Extras<'_> {
         Ok(if is_recorded { (FileReason::Retained, RETAINED) } else { (FileReason::Foreign, FOREIGN) })
     }
 
-    /// Counts a row of the target's own report if it is an entry that listings cannot hold, such as a special file.
+    /// Counts and reports an entry of the target that cannot be a row of a listing, such as a special file. `file` is
+    /// its row in the report of the target's listing; other rows are ignored.
     fn add_unlisted(&mut self, file: &ReportedFile) -> Result<(), TransferError> {
         // The row may be out of date, because this pass may have written a file in the entry's place.
         let is_replaced =

@@ -19,10 +19,10 @@ use crate::records::listing::{Listed, Listing, built};
 pub(crate) struct Verified {
     /// The manifest of the target. After an incomplete pass it also has the files that are yet to be removed.
     pub(crate) manifest: Built,
-    /// The root that a scan of the same files finds.
+    /// The manifest root that a scan of the same files would compute.
     pub(crate) listed_root: Root,
-    /// The paths at which the target differs from the source's listing. Collection stops at one path more than a scope
-    /// can hold.
+    /// The paths at which the target differs from the source's listing. At most `MAX_CHANGES + 1` are collected, which
+    /// is enough to show that there are too many to check individually.
     pub(crate) unsettled: Vec<RelativePath>,
 }
 
@@ -51,6 +51,8 @@ pub(crate) fn manifest(
             return Ok(Verified { manifest, listed_root: listed.root, unsettled });
         }
     }
+    // Build both manifests from scratch. The blocks of the one that a scan would compute are stored only if the next
+    // pass will patch it.
     let is_patched_next = last_pass::is_wanted(pass)?;
     blocks.in_batches(|put| {
         let mut tree = TreeBuilder::new(|_, bytes: Vec<u8>| put(bytes));
@@ -66,8 +68,11 @@ pub(crate) fn manifest(
     })
 }
 
-/// Whether a real directory has the wanted mode. If the directory gets its final mode only at the commit, that mode is
-/// entered in the listing now.
+/// Whether the target's directory has the `wanted` mode. Always true for files, and for targets without real
+/// directories.
+///
+/// A directory that this pass wrote may keep its owner's permissions until the commit. It is accepted, and its final
+/// mode is entered in `at_target`.
 fn has_mode(
     pass: &Pass,
     at_target: &Listing,
@@ -128,6 +133,7 @@ fn compare(
         Ok::<_, TransferError>(())
     };
 
+    // Handles an entry of the source that the target lacks.
     let mut not_found = |row: Listed| {
         check_again(&row.path);
         // In an object store, a directory does not exist if all of its files were left out.
@@ -147,14 +153,15 @@ fn compare(
         let done = recorded.seek(&target_row.path)?.filter(|done| {
             if done.entry.is_directory() { target_row.entry.is_directory() } else { done.target_tag == target_row.tag }
         });
+        // Unless the source, the journal and the target all agree, the next pass must look at this path again.
         match (&row, &done) {
             (Some(row), Some(done))
                 if pass.is_unchanged(row, done) && has_mode(pass, at_target, row, &target_row, &done.entry)? => {}
             _ => check_again(&target_row.path),
         }
         match done {
-            // Manifests hold no raw keys. A marker that the source lacks is no difference either, because it may stand
-            // for one of the source's directories.
+            // Manifests omit keys that are not valid paths. A directory marker that the source lacks is ignored too,
+            // because it may represent one of the source's directories.
             Some(_) if raw_keys::is_raw(&target_row.path) => {}
             None if row.is_none() && raw_keys::marked_directory(&target_row.path).is_some() => {}
             Some(done) if row.is_some() || !is_complete => {

@@ -8,7 +8,8 @@ use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::records::listing::{Listed, Listing};
 
-/// A page has about a thousand entries, so the queue holds about 4 MiB with paths of 100 bytes.
+/// The capacity of the queue. A page has about a thousand entries, so with paths of 100 bytes the queue holds about 4
+/// MiB.
 const QUEUED_PAGES: usize = 16;
 
 /// Entries that have just been added to a listing.
@@ -38,6 +39,7 @@ pub(crate) struct Arrivals {
     pub(crate) target: oneshot::Receiver<Listing>,
 }
 
+/// Creates the queue that carries listed entries from the list stage (`Feed`) to the write stage (`Arrivals`).
 pub(crate) fn channel() -> (Feed, Arrivals) {
     let (page_sender, pages) = mpsc::channel(QUEUED_PAGES);
     let (totals_sender, totals) = watch::channel(Totals::default());

@@ -18,12 +18,12 @@ use crate::copy::progress::Meter;
 
 /// How long a cancelled or paused copy goes on writing what it has read.
 pub const STOP_LIMIT: Duration = Duration::from_secs(5);
-/// How long data waits in memory for the target. The pass then fails, and frees its slot for other copies.
+/// How long data waits in memory for a target that is down. After that the pass fails, so that other copies can run.
 const OUTAGE_LIMIT: Duration = Duration::from_secs(120);
-/// The pause between rounds of attempts, each of which has the backend's own back-off.
+/// The pause before a write is repeated during an outage. Each attempt also has the backend's own retries.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// A copy of the error, if it means that a server is unavailable for now.
+/// Returns a clone of the error if it means that a server is temporarily unavailable, and `None` otherwise.
 fn outage(error: &TransferError) -> Option<TransferError> {
     match error {
         TransferError::Unreachable { op, backend, why } => {
@@ -49,7 +49,8 @@ pub(crate) struct Buffered {
 }
 
 impl Buffered {
-    /// Runs a read of the source. Once the run is ending, the read is cancelled and this future never completes.
+    /// Runs a read of the source. If the run begins to shut down, the read is cancelled and this future never
+    /// completes, so that no new data is buffered.
     pub(crate) async fn read<T>(&self, read: impl Future<Output = T>) -> T {
         match self.ending.run_until_cancelled(read).await {
             Some(done) => done,
@@ -62,7 +63,7 @@ impl Buffered {
         self.ending.cancelled().await;
     }
 
-    /// Counts a buffer until the result is dropped.
+    /// Registers a buffer of unwritten data until the returned token is dropped. `drain` waits for all such tokens.
     pub(crate) fn hold(&self) -> TaskTrackerToken {
         self.held.token()
     }
@@ -76,8 +77,10 @@ impl Buffered {
         }
     }
 
-    /// Call this before returning an error that ends the run. If the error is an outage, it first lets the other
-    /// buffers be written. The caller must hold no buffer.
+    /// Call this before returning an error that ends the run. If the error is an outage, it waits for the other buffers
+    /// to be written, and then passes the error to `failure`.
+    ///
+    /// It does nothing for `None` or any other error. The caller must hold no buffer, or it would wait for itself.
     pub(crate) async fn before_failing(&self, error: Option<&TransferError>) {
         let Some(error) = error.and_then(outage) else { return };
         self.drain(OUTAGE_LIMIT).await;
@@ -85,15 +88,18 @@ impl Buffered {
         self.failed.cancel();
     }
 
-    /// Waits for an error that was passed to `before_failing`. The run may never notice that error by itself, because
-    /// it can be waiting for a stream that a cancelled read still holds.
+    /// Waits for the outage that `before_failing` has recorded, and returns it.
+    ///
+    /// The run itself may never return that error, because it can be stuck waiting for a stream that a cancelled read
+    /// still holds.
     pub(crate) async fn failure(&self) -> Option<TransferError> {
         self.failed.cancelled().await;
         self.failure.locked().take()
     }
 }
 
-/// Repeats a write until the target's outage ends. The progress reports the outage meanwhile.
+/// Runs `write`, and repeats it while the target is unavailable, for up to `OUTAGE_LIMIT`. The progress shows the
+/// outage meanwhile.
 pub(crate) async fn deliver<T, F>(meter: &Meter, write: impl Fn() -> F) -> Result<T, TransferError>
 where
     F: Future<Output = Result<T, TransferError>>,

@@ -19,8 +19,10 @@ use crate::{Access, TransferError};
 /// How many other files are tried, to see whether the source can be read at all.
 const WITNESSES: usize = 3;
 
-/// Whether the store has answered with an internal error. A broken connection says nothing about the object, because a
-/// bad link may carry short responses and fail on long ones.
+/// Whether the store has answered with a transient 5xx error other than throttling.
+///
+/// A broken connection does not count, because a bad link may carry short responses and fail on long ones, whatever the
+/// object.
 fn is_internal_error(error: &TransferError) -> bool {
     matches!(error, TransferError::Server { status: 500..=599, .. }) && error.is_transient() && !error.is_throttled()
 }
@@ -37,7 +39,8 @@ impl Pass {
         }
     }
 
-    /// Why one file has failed, or `None` if the other files would fail too.
+    /// Returns the reason to report if `error` concerns only one file, or `None` if other files would fail too. In
+    /// doubt, it probes the store to find out.
     async fn reason_for(&self, error: &TransferError) -> Option<FileReason> {
         if error.refuses_file() {
             return Some(FileReason::Refused);
@@ -50,6 +53,7 @@ impl Pass {
         // same name. In that case both are probed.
         let source = self.sources.iter().find(|mount| mount.backend.name() == backend);
         if let Some(source) = source {
+            // If the probe fails too, the whole source is affected.
             source.backend.probe(Access::Read).await.ok()?;
             if backend != self.target.name() {
                 return Some(FileReason::Unreadable);
@@ -64,11 +68,12 @@ impl Pass {
             && self.job.target.option("storage_class").is_some_and(|class| class != CLASS_OF_SOURCE)
     }
 
-    /// Whether the target accepts a new file, even if it lets nothing be deleted. Files that fail together share a
-    /// probe.
+    /// Probes whether the target accepts new files, after a write has failed. A target that only refuses deletions
+    /// passes. Files that fail at the same time share one probe.
     async fn target_takes_writes(&self) -> bool {
         let failed = Instant::now();
         let mut probed = self.target_probed.lock().await;
+        // A probe that began after this failure has already succeeded.
         if probed.is_some_and(|began| began > failed) {
             return true;
         }
@@ -78,9 +83,11 @@ impl Pass {
         takes_writes
     }
 
-    /// Runs a read of a source's file. In a sync, the error is [`TransferError::Unreadable`] if the store keeps
-    /// answering with an internal error while it serves other files. A sync can report such a file, and its next pass
-    /// tries again.
+    /// Runs `read` on a source's file. In a sync, it tells a damaged file from an outage by also reading a few other
+    /// files.
+    ///
+    /// If only this file keeps getting internal errors, the result is [`TransferError::Unreadable`]. The sync then
+    /// reports the file, and its next pass tries again.
     pub(crate) async fn read_source<T, F>(
         &self,
         row: &Listed,

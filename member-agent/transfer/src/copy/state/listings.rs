@@ -4,7 +4,8 @@ use std::path::PathBuf;
 
 use crate::Journal;
 
-/// Where the listings of a job are, beside the journal.
+/// Returns the path of the job's listing named `which`, such as `source`. It lies beside the journal, and its name
+/// includes a hash of the job's id.
 pub(crate) fn listing_file(journal: &Journal, job: &str, which: &str) -> PathBuf {
     let mut name = journal.file().as_os_str().to_owned();
     let hash = blake3::hash(job.as_bytes()).to_hex();

@@ -14,12 +14,13 @@ use crate::backend::Attributes;
 use crate::copy::job::Mode;
 use crate::records::listing::Listed;
 
-/// Read, write and search for the owner.
+/// The permission bits that let the owner read, write and search a directory.
 pub(crate) const OWNER: u32 = 0o700;
 
-/// The mode that a real directory gets at the end. A mirror's owner always keeps the right to list it, because later
-/// passes need that. On a remote server the owner also keeps the right to write, because the mode cannot be relaxed
-/// there for a single call.
+/// Returns the mode that a directory ends up with at the target, given the source's `mode`.
+///
+/// In a mirror, the owner always keeps the right to list it, because later passes need that. On a remote server the
+/// owner also keeps the right to write, because the mode cannot be relaxed there for a single call.
 pub(crate) fn final_mode(pass: &Pass, mode: u32) -> u32 {
     let owner_bits = if pass.target.capabilities().is_local { 0o500 } else { OWNER };
     if matches!(pass.job.mode, Mode::Mirror { .. }) { mode | owner_bits } else { mode }
@@ -35,14 +36,16 @@ enum Stated {
 }
 
 impl Pass {
-    /// Which entries of the row's source have a mode of their own. It is all of them unless the pass updates a folder
-    /// in place, because every other target takes the version's modes as they are.
+    /// Returns which entries of the row's source have a real mode, rather than a default one.
+    ///
+    /// The result is `All` unless the pass updates a folder in place, because every other target uses the listed modes
+    /// unchanged.
     fn stated_modes(&self, row: &Listed) -> Stated {
-        let keeps_modes = self.job.mode.is_in_place() && self.target.capabilities().has_directories();
-        let Some(mount) = self.sources.get(row.mount).filter(|_| keeps_modes) else { return Stated::All };
+        let updates_folder = self.job.mode.is_in_place() && self.target.capabilities().has_directories();
+        let Some(mount) = self.sources.get(row.mount).filter(|_| updates_folder) else { return Stated::All };
         let backend = self.job.sources.get(row.mount).and_then(|source| backends::of_uri(&source.location.uri));
-        // Read-only backends, such as web servers, report no real modes. The exception is a Kubernetes claim, which has
-        // a file system behind it.
+        // Read-only backends, such as web servers, report no real modes. The exception is a Kubernetes volume claim,
+        // which has a file system behind it.
         let is_server =
             |backend: &Backend| backend.writes == Writes::Nothing && !matches!(backend.authority, Authority::Claim);
         if backend.is_some_and(is_server) {
@@ -54,13 +57,16 @@ impl Pass {
         }
     }
 
-    /// Whether this mode of a source's directory may be only the default, so that the target's may differ from it.
+    /// Whether a source directory's `mode` may be just the default for an entry without one. The target's directory is
+    /// then allowed to have another mode.
     pub(crate) fn may_be_default_mode(&self, row: &Listed, mode: u32) -> bool {
         mode == DIRECTORY_MODE && self.stated_modes(row) != Stated::All
     }
 
-    /// Returns a source's file with the mode that it gets at the target. `existing` is the file that it replaces or
-    /// takes over. The source is asked only if the answer matters and `attributes` lack it.
+    /// Returns the source's `file` with the mode that it gets at the target.
+    ///
+    /// If the source states no mode, the file keeps that of the `existing` file that it replaces, or else obeys the
+    /// umask. The source is asked only if the answer matters and `attributes` lack it.
     pub(crate) async fn to_write(
         &self,
         row: &Listed,

@@ -30,10 +30,11 @@ use crate::records::journal::{DoneFile, Journal};
 use crate::records::listing::{Listed, Listing, OpenMount};
 use crate::{BlockStore, Location, TransferError};
 
-/// Shorter data is hashed inline, which is cheaper than using a blocking thread.
+/// Data of fewer bytes than this is hashed on the async thread, which is cheaper than using a blocking thread.
 const HASH_INLINE: usize = 128 << 10;
 
-/// The last complete copy of a series: its job in the journal, and where it is.
+/// The last complete copy of the same dataset in the same store, from which unchanged files can be taken. `job` is its
+/// id in the journal.
 pub(crate) struct Previous {
     pub(crate) job: String,
     pub(crate) backend: Arc<dyn StorageBackend>,
@@ -45,7 +46,7 @@ pub(crate) enum FileError {
     Changed,
     /// The file cannot be copied, but others can.
     Skipped(FileReason, String),
-    /// An error of the target or the journal, or one of the source that concerns more than this file.
+    /// An error of the target or the journal, or an error of the source that affects more than this file.
     Other(TransferError),
 }
 
@@ -56,8 +57,8 @@ impl From<TransferError> for FileError {
 }
 
 impl Previous {
-    /// Opens the last complete copy of the job's series. A job that works in place uses it only if it is the job's own
-    /// target.
+    /// Opens the last complete copy in the job's series (its successive copies of one dataset), if there is one. A
+    /// mirror or check uses it only if it is the job's own target.
     fn of(job: &CopyJob, journal: &Journal) -> Result<Option<Self>, TransferError> {
         let last = job.series.as_ref().map(|series| journal.last_of(series)).transpose()?.flatten();
         let last = last.filter(|(_, uri)| !job.mode.is_in_place() || *uri == job.target.redacted());
@@ -65,6 +66,7 @@ impl Previous {
     }
 }
 
+/// The state that all stages of a pass share once both ends are listed.
 pub(crate) struct Pass {
     pub(crate) job: CopyJob,
     pub(crate) sources: Vec<OpenMount>,
@@ -73,6 +75,7 @@ pub(crate) struct Pass {
     pub(crate) journal: Journal,
     pub(crate) blocks: BlockStore,
     pub(crate) previous: Option<Previous>,
+    /// Saves the files that the target's earlier versions need. It is `None` if the job keeps no versions.
     pub(crate) keeper: Option<Keeper>,
 
     /// The source's entries that are to be copied. This listing also holds the pass's report.
@@ -128,8 +131,11 @@ impl Pass {
         blocking(move || call(&pass)).await
     }
 
-    /// Returns the page of planned writes after `after`, without those that were written ahead, and advances `after`.
-    /// `obstructed` selects only the writes that wait for a removal, or only the others.
+    /// Returns the next page of planned writes and advances the cursor `after`, or returns `None` at the end. Files
+    /// that were written during the listing are left out.
+    ///
+    /// `obstructed` selects only the writes that wait for a removal (`Some(true)`), only the others (`Some(false)`), or
+    /// all (`None`).
     pub(crate) async fn next_writes(
         self: &Arc<Self>,
         after: &mut Option<RelativePath>,
@@ -153,23 +159,26 @@ impl Pass {
         Ok(after.is_some().then_some(rows))
     }
 
+    /// Locks the counts of the changes that the pass has made so far.
     pub(crate) fn tally(&self) -> MutexGuard<'_, Changes> {
         self.meter.tally()
     }
 
+    /// Adds a row about `path` to the pass's report.
     pub(crate) fn report(&self, path: &RelativePath, reason: FileReason, message: &str) -> Result<(), TransferError> {
         self.listing.report(&ReportedFile::new(path, reason, message))
     }
 
-    /// The backend that has a row, and the row's path there.
+    /// Returns the source backend that has a listed entry, and the entry's path in that backend.
     pub(crate) fn source(&self, row: &Listed) -> (&Arc<dyn Reader>, RelativePath) {
         let mount = &self.sources[row.mount];
-        // A kept version has no raw keys, so those are read directly from the copy that keeps the version.
+        // A kept version omits keys that are not valid paths, so read those from the underlying copy.
         let version = KeptVersion::behind(&*mount.backend).filter(|_| raw_keys::is_raw(&row.path));
         (version.map_or(&mount.backend, KeptVersion::shared_copy), mount.below(&row.path))
     }
 
-    /// How much of a row's metadata is known: all of it if the row is from a manifest.
+    /// Returns how much of an entry's metadata its row has. A row from a version's manifest has all of it; otherwise it
+    /// depends on the source.
     pub(crate) fn detail(&self, row: &Listed) -> Detail {
         match self.job.source_root {
             Some(_) if raw_keys::is_raw(&row.path) => Detail::Tags,
@@ -178,12 +187,14 @@ impl Pass {
         }
     }
 
-    /// Whether a scan uses this row's metadata as it is listed, although the copy gets the object's own metadata.
+    /// Whether a scan records this object's metadata as the listing shows it. The copy gets the metadata stored in the
+    /// object instead, so the two can differ.
     pub(crate) fn has_listed_metadata(&self, row: &Listed) -> bool {
         self.detail(row) == Detail::Tags && self.sources[row.mount].backend.capabilities().has_listed_metadata
     }
 
-    /// Whether the source still has what was recorded, by digest or by revision; size and time alone prove nothing.
+    /// Whether the source's `row` is still what the journal's record `done` was copied from. It compares digests or
+    /// revisions, because size and time alone prove nothing.
     pub(crate) fn is_unchanged(&self, row: &Listed, done: &DoneFile) -> bool {
         match (self.detail(row), &row.entry) {
             (Detail::Tags, _) => done.source_tag == row.revision(Detail::Tags),
@@ -201,8 +212,8 @@ impl Pass {
             && <dyn Reader>::tag_identifies_contents(&*self.target, &target_row.tag)
     }
 
-    /// Returns the target if its store is expected to copy and verify this file server-side. It makes no request, so
-    /// plans can call it.
+    /// Returns the target bucket if its store is expected to copy and verify this file server-side, and `None`
+    /// otherwise. It makes no request, so plans can call it.
     pub(crate) fn proving_store(&self, row: &Listed) -> Option<&Objects> {
         if !self.job.options.server_side || self.job.mode.rules().is_none() || self.job.rereads() {
             return None;
@@ -213,7 +224,8 @@ impl Pass {
         (matches!(row.entry, Entry::File(_)) && target.proves_copies_from(Objects::behind(source)?)).then_some(target)
     }
 
-    /// Classifies an error of the source.
+    /// Classifies an error from reading a source's file: the file has changed, it is skipped and reported, or the error
+    /// concerns more than this file.
     pub(crate) fn source_error(&self, error: TransferError) -> FileError {
         match (&error, error.unreadable_file()) {
             (TransferError::Changed { .. } | TransferError::NotFound { .. }, _) => FileError::Changed,
@@ -241,7 +253,8 @@ impl Pass {
         if data.len() as u64 == length { Ok(data) } else { Err(FileError::Changed) }
     }
 
-    /// Remembers a change for the report, if the job is to name them. The first message for a change stays.
+    /// Records a change to `path` for the report, if the job lists its changes. If a change is recorded twice, the
+    /// first message is kept.
     pub(crate) fn name_change(
         &self,
         path: &RelativePath,
@@ -257,8 +270,10 @@ impl Pass {
         Ok(self.journal.done_file(&previous.job, path)?.filter(|done| !done.entry.is_directory()))
     }
 
-    /// Saves a file for the kept versions that need it. Call this before the file is replaced, renamed or removed at
-    /// the target. `replacement` is the digest of the file that takes its place.
+    /// Saves the target's file at `path` if one of the earlier versions that the target keeps needs it. Call this
+    /// before the file is replaced, renamed or removed.
+    ///
+    /// `replacement` is the digest of the file that takes its place, if known.
     pub(crate) async fn set_aside(
         &self,
         path: &RelativePath,
@@ -269,6 +284,7 @@ impl Pass {
         if !self.at_target.get(path)?.is_some_and(|target_row| matches!(target_row.entry, Entry::File(_))) {
             return Ok(());
         }
+        // The journal's record of the file, and whether it can be trusted without reading the file.
         let recorded = (self.journal.done_file(&self.job.id, path)?, !self.job.rereads());
         Box::pin(keeper.set_aside(&*self.target, path, recorded, replacement, method)).await
     }
@@ -292,11 +308,13 @@ impl Pass {
         read_or_blame_file(&*self.target, path, others, read).await
     }
 
+    /// Returns the error for a file whose contents at the target differ from what was written.
     pub(crate) fn mismatch(&self, path: &RelativePath) -> TransferError {
         TransferError::DigestMismatch { backend: self.target.name().to_owned(), path: path.to_string() }
     }
 
-    /// Whether written data need not be read back. `checked` says that the target has verified its checksum.
+    /// Whether written data counts as verified without a read-back. That requires that the target has `checked` its
+    /// checksum, and that the job verifies by checksum.
     pub(crate) fn trusts(&self, checked: bool) -> bool {
         checked && self.job.verify == Verify::Checksum
     }
@@ -310,7 +328,8 @@ impl Pass {
         }
     }
 
-    /// The part size of a file: the job's, larger when the target allows fewer or only larger parts.
+    /// Returns the part size for a file of `size` bytes. It is the job's part size, raised to a larger power of two if
+    /// the target requires larger parts or limits their number.
     pub(crate) fn part_size(&self, size: u64) -> u64 {
         let limits = self.target.part_limits();
         self.job.part_size.max(limits.smallest.next_power_of_two()).max(size.div_ceil(limits.most).next_power_of_two())
@@ -334,6 +353,8 @@ impl Pass {
             let bytes = slot.run(end, backend.read(path, version(tag), 0, size)).await?;
             return if bytes.len() as u64 == size { hash(bytes, Digest::of).await.map(Some) } else { Ok(None) };
         }
+
+        // Hash the parts concurrently, and merge their hashes in order.
         let part_size = self.job.part_size;
         let count = usize::try_from(size.div_ceil(part_size)).unwrap_or(usize::MAX);
         let values = self
@@ -360,8 +381,9 @@ impl Pass {
         Ok(values.map(|values| merge(size, part_size, &values)))
     }
 
-    /// Runs `step` for the given parts, as many concurrently as there are streams. `turn` is released when the last
-    /// part has begun.
+    /// Runs `step` for each part number, one stream each, and returns the results in the order of completion.
+    ///
+    /// `turn` is released when the last part has begun, which lets the next file start.
     pub(crate) async fn for_parts<T: Send + 'static, E: From<TransferError> + Send + 'static, F>(
         &self,
         numbers: Vec<usize>,
@@ -394,7 +416,8 @@ impl Pass {
     }
 }
 
-/// The version to ask for in a read. An empty tag accepts any version, and the caller must then check the digest.
+/// Returns the tag that a read must match, or `None` for an empty tag. The read then accepts any version, so the caller
+/// must check the digest.
 pub(crate) fn version(tag: &Tag) -> Option<&Tag> {
     (!tag.0.is_empty()).then_some(tag)
 }
@@ -410,6 +433,7 @@ pub(crate) async fn hash<T: Send + 'static>(
     blocking(move || Ok(call(&data))).await
 }
 
+/// Returns the length of the zero-based part `number` of a file of `size` bytes.
 pub(crate) fn part_length(size: u64, part_size: u64, number: usize) -> u64 {
     part_size.min(size.saturating_sub(number as u64 * part_size))
 }

@@ -12,7 +12,7 @@ use crate::copy::progress::Meter;
 use crate::flow::{End, Flow};
 use crate::records::listing::OpenMount;
 
-/// A run of a job.
+/// One attempt at a job: its opened backends, its flow control and its counters.
 pub(crate) struct Run {
     pub(crate) job: CopyJob,
     pub(crate) ctx: CopyContext,
@@ -41,13 +41,14 @@ impl Run {
         end_of(&self.sources) == End::Local
     }
 
-    /// The file of one of the run's listings.
+    /// Returns the path of this job's listing named `which`.
     pub(crate) fn file(&self, which: &str) -> PathBuf {
         listing_file(&self.ctx.journal, &self.job.id, which)
     }
 }
 
-/// The kind of the sources as a whole, for flow control. If they differ, the kind that comes last in `End` counts.
+/// Returns the kind of backend that flow control assumes for all sources together. If they differ, it is the greatest
+/// in the order of `End`.
 fn end_of(sources: &[OpenMount]) -> End {
     sources.iter().map(|mount| End::of(&*mount.backend)).max().unwrap_or(End::Local)
 }

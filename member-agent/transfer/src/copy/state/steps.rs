@@ -55,12 +55,14 @@ pub(crate) struct Steps {
 }
 
 impl Steps {
+    /// Creates an empty plan in a new database at `file`.
     pub(crate) fn create(file: &Path) -> Result<Self, TransferError> {
         let writes = Listing::create(file)?;
         writes.with("create plan", |connection| connection.execute_batch(SCHEMA))?;
         Ok(Self { writes })
     }
 
+    /// Runs a statement on the plan's database, and returns the number of rows that it changed.
     fn execute(&self, sql: &str, values: &[&dyn ToSql]) -> Result<usize, TransferError> {
         self.writes.with("write plan", |connection| connection.prepare_cached(sql)?.execute(values))
     }
@@ -72,8 +74,8 @@ impl Steps {
         })
     }
 
-    /// Records that these files are written before the plan exists, so that the planned writes leave them out. Returns
-    /// those that had no such record, since a store may list an object twice.
+    /// Records that these files are written during the listing, so that the planned writes skip them. Returns only the
+    /// rows that were not recorded yet, because a store may list an object twice.
     pub(crate) fn write_ahead(&self, rows: Vec<Listed>) -> Result<Vec<Listed>, TransferError> {
         self.writes.with("write plan", |connection| {
             let transaction = connection.transaction()?;
@@ -105,8 +107,8 @@ impl Steps {
         })
     }
 
-    /// Returns up to a page of the files that were written during the listing, but that the plan does not write in that
-    /// version.
+    /// Returns up to a page of the files that were written during the listing and are outdated: the final plan lacks
+    /// them, or has another version or a directory there.
     pub(crate) fn outdated_ahead(&self) -> Result<Vec<RelativePath>, TransferError> {
         let sql = "SELECT ahead.path FROM ahead LEFT JOIN entries USING (key)
                    WHERE entries.tag IS NOT ahead.tag OR entries.mtime <> ahead.mtime OR entries.kind = ?1 LIMIT ?2";
@@ -115,14 +117,17 @@ impl Steps {
         })
     }
 
-    /// Plans to remove an entry of the target. An entry that is `in_the_way` of a write is removed before the writes.
-    /// Any other entry with an `intact` record may be renamed instead.
+    /// Plans to remove an entry of the target, before the writes if it is `in_the_way` of one.
+    ///
+    /// `intact` is the journal's record of the entry, if the entry is unchanged. With it, a file that is not in the way
+    /// may be renamed instead of removed.
     pub(crate) fn remove(
         &self,
         target_row: &Listed,
         intact: Option<&DoneFile>,
         in_the_way: bool,
     ) -> Result<(), TransferError> {
+        // Only a candidate for renaming gets its size, time, tag and digest stored.
         let file = intact.and_then(|done| match done.entry {
             Entry::File(file) if !in_the_way && !raw_keys::is_raw(&target_row.path) => {
                 Some((file, tag_in(&done.source_tag)))
@@ -150,8 +155,8 @@ impl Steps {
         self.execute("REPLACE INTO obstacles VALUES (?1, ?2)", params![path.sort_key(), path.as_str()]).map(drop)
     }
 
-    /// Plans to remove an entry that a listing cannot hold, such as a special file, and that is therefore known only
-    /// from the report of the target's listing.
+    /// Plans to remove an entry that has no row in the target's listing, such as a special file. `entry` is its row in
+    /// that listing's report.
     pub(crate) fn remove_unlisted(&self, entry: &ReportedFile, in_the_way: bool) -> Result<(), TransferError> {
         self.execute("REPLACE INTO unlisted VALUES (?1, ?2, ?3)", params![entry.path, entry.message, in_the_way])
             .map(drop)
@@ -169,11 +174,12 @@ impl Steps {
         })
     }
 
-    /// Whether any early removal is planned, or any late one.
+    /// Whether any removal is planned before the writes (if `early`), or after them (if not).
     pub(crate) fn has_removals(&self, early: bool) -> Result<bool, TransferError> {
         Ok(!self.removals(early, None)?.is_empty() || !self.unlisted(early, "")?.is_empty())
     }
 
+    /// Whether any planned write must wait for a removal.
     pub(crate) fn has_obstacles(&self) -> Result<bool, TransferError> {
         Ok(self.path("SELECT path FROM obstacles LIMIT 1", &[])?.is_some())
     }
@@ -190,19 +196,20 @@ impl Steps {
         Ok(false)
     }
 
-    /// Moves the removal of every file before the writes, unless it is to be renamed.
+    /// Reschedules the removal of every file to come before the writes, except for files that are to be renamed.
     pub(crate) fn remove_files_early(&self) -> Result<(), TransferError> {
         let sql = "UPDATE removals SET is_early = 1, digest = NULL WHERE planned_for IS NULL AND NOT is_directory";
         self.execute(sql, &[]).map(drop)
     }
 
-    /// Exempts a file from [`Self::remove_files_early`], unless it is in the way of a write.
+    /// Moves a file's removal back to after the writes, unless the file is in the way of a write. This undoes
+    /// [`Self::remove_files_early`] for one file.
     pub(crate) fn remove_late(&self, path: &RelativePath) -> Result<(), TransferError> {
         let sql = "UPDATE removals SET is_early = 0 WHERE key = ?1 AND key NOT IN (SELECT key FROM obstacles)";
         self.execute(sql, params![path.sort_key()]).map(drop)
     }
 
-    /// Whether a path is to be removed without its contents having been renamed.
+    /// Whether the pass will lose this file's contents: its removal is planned, and it has not been renamed.
     pub(crate) fn loses(&self, path: &RelativePath) -> Result<bool, TransferError> {
         Ok(self.path("SELECT path FROM removals WHERE key = ?1 AND NOT renamed", params![path.sort_key()])?.is_some())
     }
@@ -215,8 +222,11 @@ impl Steps {
         Ok(self.path(sql, params![path.sort_key()])?.is_some())
     }
 
-    /// Leaves the early or the late removals to a later pass, and returns how many files stay. The old name of a file
-    /// that already has its new name is still removed, or the next pass would count it as a loss.
+    /// Postpones the removals before the writes (if `early`) or after them to a later pass, and returns how many files
+    /// stay.
+    ///
+    /// The old name of a file that is already verified under its new name is still removed, or the next pass would
+    /// count it as a loss.
     pub(crate) fn hold_back(&self, early: bool) -> Result<u64, TransferError> {
         let held = "FROM removals WHERE is_early = ?1 AND key NOT IN (SELECT key FROM moved)";
         self.execute(&format!("REPLACE INTO kept SELECT key, path {held}"), params![early])?;
@@ -250,7 +260,7 @@ impl Steps {
         Ok(is_foreign.map_or(Owner::Fluvial, |is_foreign| if is_foreign { Owner::Other } else { Owner::Unknown }))
     }
 
-    /// A page of the paths whose owner is `Other`, or of those whose owner is `Unknown`.
+    /// Returns a page of the paths after `after` that have this `owner`, which must be `Other` or `Unknown`.
     pub(crate) fn owned_by(
         &self,
         owner: Owner,
@@ -266,8 +276,8 @@ impl Steps {
         })
     }
 
-    /// Marks a planned removal that has this resemblance as the old name of the file `new_path`. Returns whether there
-    /// is such a removal.
+    /// Finds an unpaired planned removal that matches `resemblance`, and pairs it with `new_path` as that file's old
+    /// name. Returns whether one was found.
     pub(crate) fn plan_rename(
         &self,
         new_path: &RelativePath,
@@ -294,30 +304,31 @@ impl Steps {
         }
     }
 
-    /// The planned removal that the new file `to` was paired with as its old name.
+    /// Returns the old path from which the file `to` is planned to be renamed, if any.
     pub(crate) fn old_name(&self, to: &RelativePath) -> Result<Option<RelativePath>, TransferError> {
         self.path("SELECT path FROM removals WHERE planned_for = ?1", params![to.as_str()])
     }
 
-    /// Picks a planned removal with these contents, to be renamed. If its path still exists afterwards, it is removed
-    /// as planned.
+    /// Finds a file with this digest whose removal is planned, marks it as renamed, and returns its path. If that path
+    /// still exists after the rename, it is removed as planned.
     pub(crate) fn take_for_rename(&self, digest: Digest) -> Result<Option<RelativePath>, TransferError> {
         let sql = "UPDATE removals SET renamed = 1
                    WHERE key = (SELECT key FROM removals WHERE digest = ?1 AND renamed = 0 LIMIT 1) RETURNING path";
         self.path(sql, params![digest.as_bytes()])
     }
 
-    /// Records that the contents of a file that is to be removed have got another name.
+    /// Records that the file `old`, whose removal is planned, has been renamed, so that it does not count as lost.
     pub(crate) fn mark_renamed(&self, old: &RelativePath) -> Result<(), TransferError> {
         self.execute("UPDATE removals SET renamed = 1 WHERE key = ?1", params![old.sort_key()]).map(drop)
     }
 
-    /// Keeps the file that `to` was paired with, because `to` could not be written. Returns whether there is one.
+    /// Cancels the removal of the old name of `to`, because `to` could not be written. Returns `false` if `to` was not
+    /// a planned rename.
     pub(crate) fn keep_old_name(&self, to: &RelativePath) -> Result<bool, TransferError> {
         self.old_name(to)?.map_or(Ok(false), |old| self.keep(&old).map(|()| true))
     }
 
-    /// Leaves a removal to a later pass.
+    /// Cancels the planned removal of `path`, and records that it is left to a later pass.
     pub(crate) fn keep(&self, path: &RelativePath) -> Result<(), TransferError> {
         self.execute("REPLACE INTO kept VALUES (?1, ?2)", params![path.sort_key(), path.as_str()])?;
         self.cancel_removal(path)
@@ -348,7 +359,7 @@ impl Steps {
         Ok(next.is_some_and(|next| next.strip_prefix(directory).is_some()))
     }
 
-    /// Up to `limit` of the paths that are, or were to be, written or removed.
+    /// Returns up to `limit` of the paths that the plan writes or removes, including those whose removal was postponed.
     pub(crate) fn paths(&self, limit: usize) -> Result<Vec<RelativePath>, TransferError> {
         let sql = "SELECT DISTINCT path FROM (SELECT path FROM entries UNION ALL SELECT path FROM removals
                    UNION ALL SELECT path FROM kept) LIMIT ?1";
@@ -357,15 +368,15 @@ impl Steps {
         })
     }
 
-    /// How many of the renames that the plan assumed have not taken place, so that those files count as removed.
+    /// Returns how many planned renames did not take place. Their old files count as removed instead.
     pub(crate) fn wrong_pairs(&self) -> Result<u64, TransferError> {
         let sql = "SELECT MAX(0, COUNT(planned_for) - COALESCE(SUM(renamed), 0)) FROM removals";
         self.writes
             .with("read plan", |connection| connection.query_row(sql, [], |row| row.get(0).map(i64::cast_unsigned)))
     }
 
-    /// Returns a page of the early or of the late removals, in descending order from `before`, so that children precede
-    /// their parents.
+    /// Returns a page of the removals planned before the writes (if `early`) or after them. The paths descend from
+    /// `before`, so that children precede their parents.
     pub(crate) fn removals(
         &self,
         early: bool,

@@ -11,7 +11,8 @@ use crate::backend::Attributes;
 use crate::records::listing::{Listed, Listing, Rows};
 use crate::records::table_formats::{Commit, MARKED};
 
-/// The contents of a pointer file from before its table's data files were listed.
+/// A table's pointer file (which names its current version), as it was read into memory before the table's data files
+/// were listed.
 pub(crate) struct Pinned {
     pub(crate) row: Listed,
     pub(crate) entry: Entry,
@@ -21,13 +22,13 @@ pub(crate) struct Pinned {
 
 #[derive(Default)]
 pub(crate) struct Tables {
-    /// The names of the formats in each table's directory.
+    /// Maps the directory of each table to the names of its formats.
     formats: BTreeMap<RelativePath, Vec<String>>,
     pub(crate) pinned: HashMap<RelativePath, Pinned>,
 }
 
 impl Tables {
-    /// The tables that still have any entry in this listing.
+    /// Returns the tables of `listing` whose directories still contain an entry.
     pub(crate) fn present_in(listing: &Listing) -> Result<Self, TransferError> {
         let mut tables = Self::default();
         for (table, format) in listing.tables()? {
@@ -47,6 +48,7 @@ impl Tables {
         self.formats[table].iter().any(|name| name != MARKED)
     }
 
+    /// Returns the outermost table with commits that contains `path`.
     pub(crate) fn outermost_versioned_around(&self, path: &RelativePath) -> Option<&RelativePath> {
         self.around(path).filter(|table| self.is_versioned(table)).last()
     }
@@ -57,6 +59,7 @@ impl Tables {
         self.formats.keys().filter(is_outermost).cloned().collect()
     }
 
+    /// Adds the tables that were found in `listing`.
     pub(crate) fn add(&mut self, listing: &Listing) -> Result<(), TransferError> {
         for (table, format) in listing.tables()? {
             let formats = self.formats.entry(table).or_default();
@@ -71,7 +74,7 @@ impl Tables {
         self.formats.is_empty()
     }
 
-    /// Returns the commit that a row is, if its path has the form of a commit file of a known table.
+    /// Parses a row's path as a commit file. Returns `None` unless it is a file that belongs to one of these tables.
     pub(crate) fn commit(&self, row: &Listed) -> Option<Commit> {
         if self.is_empty() || row.entry.is_directory() {
             return None;
@@ -87,8 +90,8 @@ impl Tables {
             .filter_map(|above| self.formats.get_key_value(&above).map(|(table, _)| table))
     }
 
-    /// The innermost versioned table that contains a path. Such a table's commits name its data files, so additional
-    /// files do it no harm.
+    /// Returns the innermost table with commits that contains `path`. Its commits name its data files, so readers
+    /// ignore any additional files.
     pub(crate) fn versioned_around(&self, path: &RelativePath) -> Option<&RelativePath> {
         self.around(path).find(|table| self.is_versioned(table))
     }
@@ -102,6 +105,8 @@ pub(crate) fn for_rows_below(
 ) -> Result<(), TransferError> {
     let mut rows = Rows::after(listing, directories.first().cloned());
     while let Some(row) = rows.next()? {
+        // Only the last directory that sorts before the row can contain it. Stop once the rows are past all
+        // directories.
         let earlier_directories = &directories[..directories.partition_point(|directory| *directory < row.path)];
         if earlier_directories.last().is_some_and(|directory| row.path.strip_prefix(directory).is_some()) {
             each(row)?;

@@ -9,7 +9,7 @@ use crate::TransferError;
 use crate::backend::StorageBackend;
 use crate::records::listing::{OpenMount, top_mode};
 
-/// Each end is asked until it has answered once. Clones share the answers.
+/// Caches the modes of the source's and the target's top directory. Errors are not cached, and clones share the cache.
 #[derive(Clone, Default)]
 pub(crate) struct TopModes {
     source: Arc<OnceCell<Option<u32>>>,
@@ -17,10 +17,12 @@ pub(crate) struct TopModes {
 }
 
 impl TopModes {
+    /// Returns the mode of the source's top directory, or `None` if it has none. The answer is cached.
     pub(crate) async fn of_source(&self, sources: &[OpenMount]) -> Result<Option<u32>, TransferError> {
         self.source.get_or_try_init(|| top_mode(sources)).await.copied()
     }
 
+    /// Returns the mode of the target's top directory, or `None` if it has none. The answer is cached.
     pub(crate) async fn of_target(&self, target: &dyn StorageBackend) -> Result<Option<u32>, TransferError> {
         let top = RelativePath::root();
         self.target.get_or_try_init(|| target.directory_mode(&top)).await.copied()

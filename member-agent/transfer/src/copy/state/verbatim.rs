@@ -31,12 +31,13 @@ use crate::records::listing::{Listed, PAGE, raw};
 const CONCURRENT_LOOKUPS: usize = 32;
 const MARKER_LEFT_OUT: &str = "this directory marker is not copied through a relay, with a version, with \
                                owners, or beside sources that are not buckets";
-/// The planned removals of Fluvial's own entries, as a table of SQL.
+/// An SQL subquery for the planned removals of entries that Fluvial wrote.
 const OWN_REMOVALS: &str = "(SELECT key, path FROM removals WHERE key NOT IN (SELECT key FROM owners))";
 
-/// Makes both ends list their raw keys, if the pass can copy them. A pass that keeps owners cannot, because a table of
-/// owners holds no raw keys. For a pass that copies a given version, [`version_keys`](crate::copy::list::version_keys)
-/// decides instead.
+/// Makes both ends list their raw keys (keys that are not valid paths, such as `a//b`), if the pass can copy them.
+///
+/// A pass that keeps owners cannot, because a table of owners holds no raw keys. For a pass that copies a given
+/// version, [`version_keys`](crate::copy::list::version_keys) decides instead.
 pub(crate) fn allow(Run { job, sources, target, .. }: &Run) {
     if job.source_root.is_none() && job.mode != Mode::Check && !job.options.keep_owners {
         let target: Arc<dyn Reader> = target.clone();
@@ -44,13 +45,13 @@ pub(crate) fn allow(Run { job, sources, target, .. }: &Run) {
     }
 }
 
-/// The target, if the pass copies raw keys.
+/// Returns the target bucket if this pass copies raw keys (keys that are not valid paths), and `None` otherwise.
 fn bucket(pass: &Pass) -> Option<&Objects> {
     Objects::behind(&*pass.target).filter(|bucket| bucket.has_raw_keys())
 }
 
-/// Prepares the raw keys for the plan: forgets those that neither end has any more, leaves out those that the target
-/// cannot hold, and recognizes those that Fluvial wrote.
+/// Prepares the raw keys (keys that are not valid paths) for planning. It forgets those that neither end has, leaves
+/// out those that the target cannot store, and recognizes those that Fluvial wrote.
 pub(crate) async fn prepare(pass: &Arc<Pass>) -> Result<(), TransferError> {
     let Some(target) = bucket(pass) else {
         if pass.target.keeps_attributes() {
@@ -79,8 +80,9 @@ pub(crate) async fn prepare(pass: &Arc<Pass>) -> Result<(), TransferError> {
     recognize_own(pass).await
 }
 
-/// Removes from the journal the raw keys among `paths` that neither end has any more. No planned step would do that,
-/// and a later check of the old source would report them as removed since the cutover.
+/// Deletes the journal's records of those `paths` that neither end has any more, except in a dry run.
+///
+/// No planned step would do that, and a later check of the old source would report them as removed since the cutover.
 fn forget_if_gone(pass: &Pass, paths: Vec<RelativePath>) -> Result<(), TransferError> {
     let mut gone = Vec::new();
     for path in paths {
@@ -104,8 +106,8 @@ fn forget_all_gone(pass: &Pass) -> Result<(), TransferError> {
     forget_if_gone(pass, page)
 }
 
-/// Checks whether the target can hold each raw key among `rows` that it lacks so far, and takes those that it cannot
-/// hold out of the source's listing.
+/// Checks whether the target can store the raw keys in `rows`, unless it has them already. A key that cannot be copied
+/// is taken out of the source's listing.
 async fn admit(pass: &Arc<Pass>, target: &Objects, rows: Vec<Listed>) -> Result<(), TransferError> {
     let absent = pass.blocking(move |pass| {
         let if_absent = |row: Listed| Ok(pass.at_target.get(&row.path)?.is_none().then_some(row));
@@ -132,7 +134,10 @@ async fn admit(pass: &Arc<Pass>, target: &Objects, rows: Vec<Listed>) -> Result<
     pass.blocking(apply).await
 }
 
-/// Leaves out a new raw key whose write has failed for its name. Returns any other error.
+/// Handles a failed write. If the target has refused the name of a new raw key (a key that is not a valid path),
+/// reports the key as left out and returns `Ok(None)`.
+///
+/// Otherwise hands `error` back as `Ok(Some(error))`.
 pub(crate) fn leave_out_if_refused(
     pass: &Pass,
     path: &RelativePath,
@@ -151,8 +156,10 @@ pub(crate) fn leave_out_if_refused(
     pass.listing.leave_out_raw(path, &format!("the target refuses this key: {}", chain(&error))).map(|()| None)
 }
 
-/// If the source has both `a` and `a/b`, it lists `a` as a raw key. This repeats the target's plain file `a`, and its
-/// journal records, under that raw key's `path`, so that the plan sees them as the same object.
+/// Handles an object `a` that has become a raw key because `a/b` has appeared at the source.
+///
+/// The target still lists `a` as a plain file. Its row and journal records are duplicated under the raw key's `path`,
+/// so that the plan sees both as the same object.
 fn follow_shadowed(pass: &Pass, path: &RelativePath) -> Result<(), TransferError> {
     let Pass { job, journal, at_target, .. } = pass;
     let Some(name) = raw_keys::shadowed_path(path) else { return Ok(()) };
@@ -169,7 +176,8 @@ fn follow_shadowed(pass: &Pass, path: &RelativePath) -> Result<(), TransferError
     Ok(())
 }
 
-/// If the journal has not seen the mirror's last pass, claims the target's raw keys that have Fluvial's own metadata.
+/// Records in the journal which raw keys at the target Fluvial wrote, judging by their metadata. This is needed only if
+/// the journal has no record of the mirror's last pass.
 async fn recognize_own(pass: &Arc<Pass>) -> Result<(), TransferError> {
     let Pass { job, journal, .. } = &**pass;
     let Mode::Mirror { previous: previous @ Some(_), .. } = job.mode else { return Ok(()) };
@@ -198,13 +206,15 @@ async fn if_unrecorded_own(pass: &Pass, path: &RelativePath) -> Result<Option<Re
     }
 }
 
-/// Whether an entry of the target that the source's listing lacks, or has as another kind, is to be left alone.
+/// Whether an object at the target must be kept for the sake of a raw key (a key that is not a valid path), although
+/// the source's listing has no matching row.
 pub(crate) fn stays(pass: &Pass, target_row: &Listed) -> Result<bool, TransferError> {
     let Pass { job, journal, listing, .. } = pass;
     if bucket(pass).is_none() || target_row.entry.is_directory() {
         return Ok(false);
     }
     if !raw_keys::is_raw(&target_row.path) {
+        // A plain file stays if the source has the same object as a raw key.
         return Ok(listing.get_raw(target_row.path.as_str())?.is_some());
     }
     if listing.has_left_out(&target_row.path)? {
@@ -226,13 +236,15 @@ pub(crate) fn stays(pass: &Pass, target_row: &Listed) -> Result<bool, TransferEr
     }
 }
 
+/// Whether the source's listing has a file or link, rather than a directory, at `name`.
 fn has_file(pass: &Pass, name: &RelativePath) -> Result<bool, TransferError> {
     Ok(pass.listing.get(name)?.is_some_and(|row| !row.entry.is_directory()))
 }
 
-/// The raw keys of the target that become ordinary files, now that the directories of the same name at `removed` are
-/// gone. The journal must keep them as raw keys until then, or a pass that leaves such a directory in place would take
-/// them for foreign files.
+/// Returns the target's raw keys that become ordinary files because the directories of the same name, in `removed`, are
+/// gone. The journal can now forget these keys.
+///
+/// It must keep them until then, or a pass that leaves such a directory in place would take them for foreign files.
 pub(crate) fn unshadowed(pass: &Pass, removed: &[RelativePath]) -> Result<Vec<RelativePath>, TransferError> {
     let mut keys = Vec::new();
     for name in removed.iter().filter(|_| bucket(pass).is_some()) {
@@ -243,21 +255,23 @@ pub(crate) fn unshadowed(pass: &Pass, removed: &[RelativePath]) -> Result<Vec<Re
     Ok(keys)
 }
 
-/// Whether a raw key of the target is the old copy of a source's file that could not be written beside a directory.
+/// Whether `path` is the raw key of an object `a` beside `a/b` at the target, while the source's file `a` has failed.
+/// The object is then the outdated copy of that file.
 pub(crate) fn is_copy_of_failed_file(pass: &Pass, path: &RelativePath) -> Result<bool, TransferError> {
     let Some(name) = raw_keys::shadowed_path(path) else { return Ok(false) };
     Ok(has_file(pass, &name)? && pass.listing.reported(&name)?.is_some_and(FileReason::is_failure))
 }
 
-/// Whether a marker of the target stands for a directory that the source keeps in another way, such as a real
-/// directory.
+/// Whether a directory marker at the target represents a directory of the source that needs one: it has a tag, has a
+/// mode of its own, or is empty.
 pub(crate) fn stands_for_directory(pass: &Pass, marker: &RelativePath) -> Result<bool, TransferError> {
     let Some(directory) = raw_keys::marked_directory(marker) else { return Ok(false) };
     let Some(row) = pass.listing.get(&directory)?.filter(|row| row.entry.is_directory()) else { return Ok(false) };
     Ok(!row.tag.0.is_empty() || row.entry != Entry::DIRECTORY || !pass.listing.has_children(&directory)?)
 }
 
-/// The source's file that cannot be written while the target has this marker.
+/// Returns the source's file that a directory marker at the target blocks: a file at the path of the marker's
+/// directory, or of one above it.
 pub(crate) fn obstructed_file(pass: &Pass, marker: &RelativePath) -> Result<Option<RelativePath>, TransferError> {
     for above in std::iter::successors(raw_keys::marked_directory(marker), RelativePath::parent) {
         if pass.listing.get(&above)?.is_some_and(|row| !row.entry.is_directory()) {
@@ -267,8 +281,8 @@ pub(crate) fn obstructed_file(pass: &Pass, marker: &RelativePath) -> Result<Opti
     Ok(None)
 }
 
-/// Whether an empty directory marker belongs to the copy although the journal does not have it as a raw key: the source
-/// has it too, or a pass without raw keys wrote it for a directory.
+/// Whether an empty directory marker at the target belongs to the copy, even without a journal record of its own. It
+/// does if the source has it too, or if Fluvial wrote it to represent a directory.
 pub(crate) fn is_own_marker(pass: &Pass, target_row: &Listed) -> Result<bool, TransferError> {
     let Some(directory) = raw_keys::marked_directory(&target_row.path).filter(|_| target_row.size() == 0) else {
         return Ok(false);
@@ -278,27 +292,33 @@ pub(crate) fn is_own_marker(pass: &Pass, target_row: &Listed) -> Result<bool, Tr
     }
     let done = pass.journal.done_file(&pass.job.id, &directory)?;
     let Some(done) = done.filter(|done| done.entry.is_directory()) else { return Ok(false) };
+    // Fluvial writes a marker for a directory that has a tag at the source, has a mode of its own, or is empty. Without
+    // sources, every marker of a recorded directory counts.
     Ok(pass.sources.is_empty()
         || !done.source_tag.0.is_empty()
         || done.entry != Entry::DIRECTORY
         || !pass.at_target.has_children(&directory)?)
 }
 
-/// Whether a pass with raw keys has written this key, which the listing of the present pass leaves out.
+/// Whether the journal shows that an earlier pass copied `key`, which is not a valid path. It is for passes whose
+/// listings leave out such keys.
 pub(crate) fn is_recorded(pass: &Pass, key: &str) -> Result<bool, TransferError> {
     // A listing's report has a key in escaped form if the key begins with `RAW_KEYS`, so decode it first.
     let Some(path) = raw_keys::path_of(raw_keys::key_of(key).as_deref().unwrap_or(key)) else { return Ok(false) };
     Ok(pass.journal.done_file(&pass.job.id, &path)?.is_some() || pass.in_previous(&path)?.is_some())
 }
 
-/// Whether a directory's marker is written or removed as a raw key, so that its own step must make no request.
+/// Whether this directory's marker object is written or removed like a file, so that the step for the directory itself
+/// must not touch it.
 pub(crate) fn handles_marker(pass: &Pass, directory: &RelativePath) -> Result<bool, TransferError> {
     Ok(bucket(pass).is_some() && (pass.listing.has_marker(directory)? || pass.at_target.has_marker(directory)?))
 }
 
-/// Whether a source's directory has a marker that this pass cannot copy, although its target could hold it.
+/// Whether the source's directory `row` has a marker object that this pass cannot copy verbatim, although the target
+/// could store it.
 fn loses_marker(pass: &Pass, row: &Listed) -> bool {
     let is_object = pass.sources.get(row.mount).is_some_and(|mount| mount.backend.source_detail() == Detail::Tags);
+    // A directory in a bucket has a revision only if it has a marker.
     is_object
         && row.tag.is_revision()
         && pass.job.mode != Mode::Check
@@ -316,11 +336,15 @@ pub(crate) fn report_marker(pass: &Pass, row: &Listed, target_row: Option<&Liste
     {
         return Ok(());
     }
+    // The target gets no marker: none is copied or exists there, and the directory is not empty and has the default
+    // mode.
     pass.listing.report(&ReportedFile::new(format!("{}/", row.path), FileReason::Unsupported, MARKER_LEFT_OUT))
 }
 
-/// Whether the target's marker of a directory with this mode must not be written anew: it is a raw key of this pass,
-/// or an earlier pass has copied it with its attributes.
+/// Whether the target's marker object for `directory` must be left as it is, because this pass copies it verbatim, or
+/// an earlier pass did so with this `mode`.
+///
+/// If the marker has to be rewritten, its record in the journal is deleted.
 pub(crate) fn keeps_marker(pass: &Pass, directory: &RelativePath, mode: u32) -> Result<bool, TransferError> {
     // The mode of a version's directory may have to be written into a marker that the target has.
     if handles_marker(pass, directory)? && (pass.job.source_root.is_none() || pass.listing.has_marker(directory)?) {
@@ -341,7 +365,8 @@ pub(crate) fn keeps_marker(pass: &Pass, directory: &RelativePath, mode: u32) -> 
     }
 }
 
-/// Records that the step of a directory has written a plain marker in place of the source's.
+/// Updates the report after a plain marker object was written for a directory in place of the source's marker. The
+/// marker is no longer reported as left out, but through a relay its metadata is lost.
 pub(crate) fn note_plain_marker(pass: &Pass, row: &Listed) -> Result<(), TransferError> {
     const WHY: &str = "through a relay, its marker is written without a content type, metadata or tags";
     if !loses_marker(pass, row) {
@@ -354,12 +379,15 @@ pub(crate) fn note_plain_marker(pass: &Pass, row: &Listed) -> Result<(), Transfe
     Ok(())
 }
 
-/// Returns the plan's counts without directory markers if the limit on removals is exceeded only when markers are left
-/// out. Otherwise many unchanged markers could make the removal of most files look like a small share.
+/// Returns the counts to check against the limit on removals: `planned`, or the counts without directory markers if
+/// only those exceed the limit.
+///
+/// Otherwise many unchanged markers could make the removal of most files look like a small share.
 pub(crate) fn without_markers_if_refused(pass: &Pass, planned: Changes) -> Result<Changes, TransferError> {
     let Some(rules) = pass.job.mode.rules().filter(|_| planned.removed > 0 && bucket(pass).is_some()) else {
         return Ok(planned);
     };
+    // Count the markers that stay at the target, that are removed, and that the journal records.
     let mut without_markers = planned;
     let mut staying_markers = pass.listing.count_raw_in("entries", raw_keys::MARKER_END)?;
     let removed_markers = pass.steps.writes.count_raw_in(OWN_REMOVALS, raw_keys::MARKER_END)?;
@@ -376,6 +404,8 @@ pub(crate) fn without_markers_if_refused(pass: &Pass, planned: Changes) -> Resul
         }
         page = pass.steps.writes.raw_page(Some(&last.path))?;
     }
+
+    // Subtract the markers from the plan's counts, and check the limit with the result.
     for count in [&mut without_markers.unchanged, &mut without_markers.compared, &mut without_markers.changed] {
         let markers = staying_markers.min(*count);
         *count -= markers;

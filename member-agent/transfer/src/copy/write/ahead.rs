@@ -38,11 +38,12 @@ use crate::records::journal::Stage;
 use crate::records::listing::{Listed, Listing};
 use crate::records::table_formats::{Commit, is_temporary};
 
-/// The number of files that other nodes are invited for, since the true number is not known yet.
+/// The file count that is assumed when inviting other nodes while the listing is still running.
 const ASSUMED_FILES: u64 = 1_000_000;
 
-/// Writes until the listing has ended and its queued pages are done. Returns the steps that record these writes, or
-/// `None` if the pass writes nothing before its plan.
+/// Copies files while the source is still being listed, until the listing has ended and its queued pages are done.
+///
+/// Returns the steps that record these writes, or `None` if the pass must wait for its plan.
 pub(crate) async fn write(
     run: &Run,
     ownership: &mut Ownership,
@@ -53,9 +54,10 @@ pub(crate) async fn write(
     if !is_new_or_interrupted(run, &at_target)? {
         return Ok(None);
     }
-    // If the listing has ended already, the plan comes soon enough.
+    // If the listing has already ended, writing ahead gains nothing, so leave everything to the plan.
     let Some(Page { listing, rows }) = pages.recv().await.filter(|_| !pages.is_closed()) else { return Ok(None) };
 
+    // Claim and prepare the target.
     let steps = Steps::create(&run.file("steps"))?;
     let pass = Pass::new(run, listing, at_target, Tables::default(), steps.clone())?;
     let listed = *totals.borrow();
@@ -68,6 +70,7 @@ pub(crate) async fn write(
     }
     directories::create_top(&pass, &run.top_modes).await?;
 
+    // Write the pages as they arrive, and keep the progress up to date meanwhile.
     let stop = CancellationToken::new();
     let written = Writer::run(run, &pass, Some(stop.clone()), async |writer| {
         tokio::select! {
@@ -79,7 +82,7 @@ pub(crate) async fn write(
     written.await.map(|()| Some(steps))
 }
 
-/// What the job does to its target, if it may begin before it knows the whole source.
+/// Returns what the job will do to its target, or `None` if it must not write before the whole source is listed.
 fn intent(Run { job, ctx, .. }: &Run) -> Option<Intent> {
     // There is no `..` here, so a new option does not compile until it is known whether it needs the whole listing.
     let CopyOptions { keep_owners, keep_locks, server_side: _, restore_archived: _ } = job.options;
@@ -95,26 +98,29 @@ fn intent(Run { job, ctx, .. }: &Run) -> Option<Intent> {
     }
 }
 
-/// Whether the target is empty, or is what an interrupted first pass has left.
+/// Whether the target is empty, or holds only an interrupted first pass that may be resumed without a plan.
 fn is_new_or_interrupted(Run { job, ctx, .. }: &Run, at_target: &Listing) -> Result<bool, TransferError> {
-    // An entry that no listing can hold may be in the way of any file.
+    // The target has an entry that could not be listed, such as a special file, which may be in the way of any write.
     if at_target.has_report()? {
         return Ok(false);
     }
     if !at_target.has_more_than(0)? {
         return Ok(true);
     }
-    // Others may have written there since the interruption.
+    // Others may have written to the target since the interruption, so rules that protect their files need a plan
+    // first.
     let needs_plan = job.mode.rules().is_some_and(|rules| rules.needs_plan());
     let unfinished = if job.mode.is_in_place() { Stage::Updating } else { Stage::Copying };
     Ok(!needs_plan && ctx.journal.job(&job.id)?.is_some_and(|(_, root, stage)| root.is_none() && stage == unfinished))
 }
 
+/// Returns the mean file size in bytes.
 fn mean_size(totals: Totals) -> u64 {
     totals.bytes / totals.files.max(1)
 }
 
-/// Shows the totals as soon as the listing has ended, and never ends itself.
+/// Publishes the source's totals in the progress once the listing has ended. Never returns, so it can run in a
+/// `select!` beside the writes.
 async fn show_totals<T>(run: &Run, mut totals: watch::Receiver<Totals>) -> T {
     run.meter.phase(Phase::Copying);
     while totals.changed().await.is_ok() {}
@@ -158,8 +164,10 @@ async fn write_pages(
     settle_all(&mut set).await
 }
 
-/// Skips pages of the listing until the plan can no longer stop the pass, and returns the first page to write. A
-/// resumed pass must stop before any change if too many of the copied files have left the source, as when the wrong
+/// Skips pages of the listing until the pass is sure to stay within its limit on removals. Returns the first page to
+/// write, or `None` if the listing ends first.
+///
+/// A resumed pass must stop before any change if too many of the copied files have left the source, as when the wrong
 /// disk is mounted. So nothing is written until the pages have shown that enough of those files still exist.
 async fn skip_while_refusable(
     writer: &Arc<Writer>,
@@ -185,7 +193,7 @@ async fn skip_while_refusable(
     Ok(Some(rows))
 }
 
-/// How many files of a page the job has at the target already.
+/// Counts the files among `rows` that this job has already written to the target.
 fn count_copied(Pass { job, journal, at_target, .. }: &Pass, rows: &[Listed]) -> Result<u64, TransferError> {
     let mut copied = 0;
     for Listed { path, .. } in rows.iter().filter(|row| !row.entry.is_directory()) {
@@ -197,17 +205,19 @@ fn count_copied(Pass { job, journal, at_target, .. }: &Pass, rows: &[Listed]) ->
     Ok(copied)
 }
 
-/// Chooses the files of a page that can be written now, and records that. Returns the directories that must be made for
-/// them, parents first, and the files.
+/// Chooses the files of a page that can be written before the plan exists, and records them in the steps and the
+/// journal. Returns the directories to create (parents first) and those files.
 fn prepare(writer: &Writer, mut rows: Vec<Listed>) -> Result<(Vec<Listed>, Vec<Listed>), TransferError> {
     let pass = &writer.pass;
     let has_report = pass.listing.has_report()?;
     let mut parents = Parents { writer, is_usable: HashMap::new(), new: BTreeMap::new() };
     let mut files = Vec::with_capacity(rows.len());
-    // In path order, the files of one directory follow each other, and the journal's pages are written one by one.
+    // Sort by path, which keeps the files of a directory together and makes the journal's writes sequential.
     rows.sort_unstable_by(|one, other| one.path.cmp(&other.path));
     for row in rows {
         let path = &row.path;
+        // Only ordinary new files are written now. These wait for the plan: directories, keys that are not valid paths,
+        // commits, temporary files, refused or failed names, existing paths, and objects that have a directory's name.
         let waits_for_plan = row.entry.is_directory()
             || raw_keys::is_raw(path)
             || Commit::at(path).is_some()
@@ -215,7 +225,7 @@ fn prepare(writer: &Writer, mut rows: Vec<Listed>) -> Result<(Vec<Listed>, Vec<L
             || pass.target.refuses_name(path).is_some()
             || (has_report && pass.listing.reported(path)?.is_some_and(|reason| reason.is_failure()))
             || (!writer.has_empty_target && pass.at_target.get(path)?.is_some())
-            || (!is_from_tree(pass, &row) && pass.listing.has_children(path)?);
+            || (!is_from_folder(pass, &row) && pass.listing.has_children(path)?);
         if !waits_for_plan && parents.admit(path.parent(), row.mount)? {
             files.push(row);
         }
@@ -227,21 +237,22 @@ fn prepare(writer: &Writer, mut rows: Vec<Listed>) -> Result<(Vec<Listed>, Vec<L
 }
 
 /// Whether a row's source has real directories. In a bucket, an object may have the same name as a directory.
-fn is_from_tree(pass: &Pass, row: &Listed) -> bool {
+fn is_from_folder(pass: &Pass, row: &Listed) -> bool {
     pass.sources[row.mount].backend.capabilities().has_directories()
 }
 
 /// The directories above the files of one page.
 struct Parents<'a> {
     writer: &'a Writer,
+    /// Caches for each directory whether files can be written into it now.
     is_usable: HashMap<RelativePath, bool>,
     /// The directories that the target lacks.
     new: BTreeMap<RelativePath, Listed>,
 }
 
 impl Parents<'_> {
-    /// Whether files can be written into a directory now. They cannot if either end has a file at or above it.
-    /// Directories that the target lacks are added to `new`.
+    /// Whether files can be written into `directory` now, which is not so if it or an ancestor has failed or is a file
+    /// at either end. Adds the directories that the target lacks to `new`.
     fn admit(&mut self, directory: Option<RelativePath>, mount: usize) -> Result<bool, TransferError> {
         let Some(path) = directory.filter(|path| !path.is_root()) else { return Ok(true) };
         if let Some(is_usable) = self.is_usable.get(&path) {

@@ -20,7 +20,9 @@ use crate::records::listing::{Listed, PAGE};
 /// How many days a restored object stays readable. An object that is not copied in that time must be restored, and paid
 /// for, again.
 const DAYS: u32 = 7;
+/// The most objects whose restore may be pending at a time.
 const BATCH_FILES: u64 = 1_000_000;
+/// No further restore is requested while this many bytes are pending.
 const BATCH_BYTES: u64 = 10 << 40;
 const CONCURRENT_REQUESTS: usize = 32;
 
@@ -38,7 +40,7 @@ pub(crate) async fn restore(pass: &Pass, restored: &Restored) -> Result<Restores
         for path in page.iter().flat_map(|file| RelativePath::parse(&file.path)) {
             rows.extend(pass.listing.get(&path)?);
         }
-        let taken = fitting(&restores, rows.iter().map(Listed::size));
+        let taken = count_fitting(&restores, rows.iter().map(Listed::size));
         restores.queued += (rows.len() - taken) as u64;
         let requests: Vec<_> = rows[..taken].iter().map(|row| request(pass, restored, row, tier)).collect();
         let answers: Vec<_> = stream::iter(requests).buffered(CONCURRENT_REQUESTS).try_collect().await?;
@@ -57,7 +59,7 @@ pub(crate) async fn restore(pass: &Pass, restored: &Restored) -> Result<Restores
 
 /// Returns how many more objects of these sizes fit into the batch. The last object may exceed the byte limit, so that
 /// no object is too large to be restored.
-fn fitting(batch: &Restores, sizes: impl Iterator<Item = u64>) -> usize {
+fn count_fitting(batch: &Restores, sizes: impl Iterator<Item = u64>) -> usize {
     let mut files = batch.pending;
     let mut bytes = batch.pending_bytes;
     let fits = |size: &u64| {
@@ -69,7 +71,8 @@ fn fitting(batch: &Restores, sizes: impl Iterator<Item = u64>) -> usize {
     sizes.take_while(fits).count()
 }
 
-/// Asks the source to restore one object. Returns `None` if that is impossible, and adds the reason to the report.
+/// Asks the source to restore one archived object, and returns the state of the restore. If the object cannot be
+/// restored, adds the reason to the report and returns `None`.
 async fn request(
     pass: &Pass,
     restored: &Restored,
@@ -91,7 +94,7 @@ async fn request(
                 restored.add(&row.path);
                 return Ok(Some(state));
             }
-            // The object was deleted, so the next listing will not include it.
+            // The object was deleted, so there is nothing to wait for. The next listing will not include it.
             Err(TransferError::NotFound { .. }) => return Ok(Some(Restore::Readable)),
             Err(error) if error.is_transient() => return Err(error),
             Err(error) => chain(&error),
@@ -122,9 +125,9 @@ mod tests {
     #[test]
     fn a_batch_is_bounded_by_count_and_size_but_never_empty() {
         let empty = Restores::default();
-        assert_eq!(fitting(&empty, [BATCH_BYTES * 2, 1].into_iter()), 1);
-        assert_eq!(fitting(&empty, [BATCH_BYTES / 2; 3].into_iter()), 2);
-        assert_eq!(fitting(&Restores { pending: BATCH_FILES - 2, ..empty }, [1; 5].into_iter()), 2);
-        assert_eq!(fitting(&Restores { pending_bytes: BATCH_BYTES, ..empty }, [1].into_iter()), 0);
+        assert_eq!(count_fitting(&empty, [BATCH_BYTES * 2, 1].into_iter()), 1);
+        assert_eq!(count_fitting(&empty, [BATCH_BYTES / 2; 3].into_iter()), 2);
+        assert_eq!(count_fitting(&Restores { pending: BATCH_FILES - 2, ..empty }, [1; 5].into_iter()), 2);
+        assert_eq!(count_fitting(&Restores { pending_bytes: BATCH_BYTES, ..empty }, [1].into_iter()), 0);
     }
 }

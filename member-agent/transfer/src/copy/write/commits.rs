@@ -25,7 +25,7 @@ use crate::records::table_formats::{Commit, MARKED, Role, is_temporary, order};
 const READER_GRACE: Duration = Duration::from_secs(2);
 const WITHHELD: &str = "this commit is withheld, because";
 
-/// The planned steps that concern commits.
+/// The order in which a pass writes and removes the commit files of tables, and markers such as `_SUCCESS`.
 #[derive(Default)]
 pub(crate) struct Commits {
     /// The markers at the target that are removed before any other step.
@@ -54,6 +54,8 @@ impl Commits {
             let is_data = |table: &&RelativePath| !is_temporary(&row.path.as_str()[table.as_str().len()..]);
             tables.around(&row.path).filter(is_data).cloned().collect()
         };
+
+        // Classify the planned writes, and then the planned removals, as commits, markers or data files.
         let mut versions = Vec::new();
         let mut markers = Vec::new();
         let mut replaced_markers = Vec::new();
@@ -79,11 +81,14 @@ impl Commits {
             }
             Ok(())
         })?;
+
+        // Remove an old marker first if readers would otherwise see it together with a mixture of old and new files.
         let removes_first = job.mode.rules().is_some_and(|rules| rules.delete_before);
         replaced_markers.retain(|(_, table)| losing.contains(table) && !job.mode.removes_nothing());
         removed_markers.retain(|(_, table)| growing.contains(table) || removes_first);
         let needs_grace =
             pass.listing.tables()?.iter().any(|(table, format)| format != MARKED && losing.contains(table));
+        // A directory that loses files gets its marker only after the removals.
         let (late, early): (Vec<_>, Vec<_>) =
             markers.into_iter().partition(|(_, commit)| losing.contains(&commit.table));
         versions.extend(early);
@@ -97,7 +102,8 @@ impl Commits {
         })
     }
 
-    /// Removes what readers must not see together with the new files: old markers, and other people's commits.
+    /// Removes, before any write, what readers must not see together with the new files: old markers such as
+    /// `_SUCCESS`, and (if the rules allow it) commits that Fluvial did not write.
     pub(crate) async fn withdraw(&self, pass: &Arc<Pass>, permit: &Permit) -> Result<(), TransferError> {
         if pass.job.mode.rules().is_some_and(|rules| rules.delete_foreign) {
             Box::pin(remove::remove_commits(pass, permit, remove::Which::Foreign)).await?;
@@ -138,11 +144,14 @@ pub(crate) async fn write(writer: &Arc<Writer>, waves: &[Vec<RelativePath>]) -> 
     Ok(())
 }
 
-/// Returns the rows of the commits that may be written. The other commits are reported as withheld, which also holds
-/// back the pass's removals.
+/// Returns the rows of the commit files in `paths` that may be written, and records the intent to write them.
+///
+/// A commit is withheld if a file of its table has failed or vanished. It is then reported as refused, which also makes
+/// the pass skip its removals.
 fn admit(writer: &Writer, paths: &[RelativePath]) -> Result<Vec<Listed>, TransferError> {
     let pass = &writer.pass;
     let mut rows = Vec::new();
+    // For each table, why its commits are withheld, or `None` if all its files have arrived.
     let mut reason_by_table = HashMap::new();
     for path in paths {
         let Some((row, Commit { table, role, .. })) = pass.steps.writes.get(path)?.zip(Commit::at(path)) else {
@@ -170,6 +179,7 @@ fn admit(writer: &Writer, paths: &[RelativePath]) -> Result<Vec<Listed>, Transfe
     record_intents(writer, rows.iter().map(|row| row.path.clone()).collect()).map(|()| rows)
 }
 
+/// Reports that a marker such as `_SUCCESS` is not written, because its directory still has old files.
 pub(crate) fn withhold_marker(pass: &Pass, path: &RelativePath) -> Result<(), TransferError> {
     pass.report(path, FileReason::Refused, &format!("{WITHHELD} old files are still in its directory"))
 }

@@ -28,12 +28,13 @@ use crate::flow::{Load, Slot, Step};
 use crate::hashing::chunks::{STEP, average_size, read_chunks};
 use crate::records::listing::Listed;
 
-/// A smaller file is not worth the additional round trip.
+/// A file of fewer bytes is transferred whole, because comparing its chunks costs an additional round trip.
 const SMALLEST_FILE: u64 = 4 << 20;
-/// A file is cut in up to this many segments concurrently. Each boundary costs a few chunks.
+/// A file is divided into up to this many segments, which are chunked concurrently. The few chunks at each boundary may
+/// fail to match.
 const SEGMENTS: u64 = 4;
 const SMALLEST_SEGMENT: u64 = 64 << 20;
-/// How many matches of a file are kept, the longest first. They take 768 KiB of memory.
+/// The most matching ranges that are kept for a file; the longest ones win. They take 768 KiB of memory.
 const MOST_MATCHES: usize = 1 << 15;
 /// The memory that one chunk needs during the comparison: its own entry, and an entry in the index or among the
 /// matches.
@@ -68,7 +69,8 @@ impl Delta {
 }
 
 impl Writer {
-    /// The backend that has an earlier version of a file, and that version's size.
+    /// Returns the backend that has an earlier version of a file, and that version's size. It is the target for a
+    /// mirror or check, and the previous copy otherwise.
     fn old_version(&self, candidates: &Candidates) -> Option<(Arc<dyn StorageBackend>, u64)> {
         let (backend, entry) = if self.pass.job.mode.is_in_place() {
             (&self.pass.target, &candidates.target_row.as_ref()?.entry)
@@ -79,7 +81,10 @@ impl Writer {
         Some((backend.clone(), file.size))
     }
 
-    /// Compares a file with its old version. Returns `None` if all of it is to be transferred.
+    /// Finds the ranges that a relayed file shares with its old version at the target.
+    ///
+    /// Returns `None` if the whole file is to be transferred: it is not relayed, has no old version, is small, needs
+    /// too much memory to compare, or shares nothing.
     pub(crate) async fn delta(&self, row: &Listed, candidates: &Candidates) -> Result<Option<Arc<Delta>>, FileError> {
         let (source, below) = self.pass.source(row);
         let size = row.size();
@@ -89,6 +94,8 @@ impl Writer {
         if size.min(old_size) < SMALLEST_FILE {
             return Ok(None);
         }
+
+        // Divide both versions into segments, and reserve the memory for their chunks.
         let largest = size.max(old_size);
         let part_size = self.pass.part_size(size);
         let segment = largest.div_ceil(SEGMENTS).max(SMALLEST_SEGMENT).next_multiple_of(part_size);
@@ -107,7 +114,8 @@ impl Writer {
         let turn = self.deltas.clone().acquire_owned().await.map_err(|_| TransferError::Cancelled { op: "copy" })?;
         let _memory = self.pass.flow.memory(memory).await?;
 
-        // An older agent or an unreadable old version ends the comparison without an error.
+        // Chunk both versions concurrently. `Err(None)` means that the source's agent is too old or the old version is
+        // unreadable, which is no error: the whole file is transferred.
         let cut_new = try_join_all(of_new.iter().map(|request| async { relay.chunks(request).await?.ok_or(None) }));
         let cut_old =
             try_join_all(of_old.iter().map(|request| async { read_chunks(&*old, request).await.map_err(|_| None) }));
@@ -122,7 +130,10 @@ impl Writer {
         Ok((!delta.matches.is_empty()).then(|| Arc::new(delta)))
     }
 
-    /// Reads a whole part, of which only the changed chunks are transferred.
+    /// Reads one part of a file, taking its unchanged chunks from the old version. If the result does not match the
+    /// source's digest, the whole part is read from the source instead.
+    ///
+    /// Returns the data, and the slot that reserves its memory.
     pub(crate) async fn read_changed(
         &self,
         row: &Listed,
@@ -141,7 +152,8 @@ impl Writer {
         Ok((slot.run(Step::Source, self.pass.read(row, offset, length)).await?, slot))
     }
 
-    /// Returns a part, and how many of its bytes are from the old version.
+    /// Assembles the range `part` from pieces of the old version and of the source. A piece that is unreadable in the
+    /// old version comes from the source. Returns the data and the number of reused bytes.
     async fn assemble(&self, row: &Listed, delta: &Delta, part: Range<u64>) -> Result<(Bytes, u64), FileError> {
         let mut data = Vec::with_capacity((part.end - part.start) as usize);
         let mut reused = 0;
@@ -169,7 +181,8 @@ fn segments(file: &ChunkRequest, size: u64) -> Vec<ChunkRequest> {
     file.range.clone().step_by(size as usize).map(segment).collect()
 }
 
-/// The chunks of all segments, each with its offset in the file.
+/// Returns the chunks of all segments, each with its offset in the file. Chunks that run past the end of their segment
+/// are dropped.
 fn placed(segments: Vec<ChunkRequest>, chunked: Vec<Chunks>) -> impl Iterator<Item = (u64, Chunk)> {
     segments.into_iter().zip(chunked).flat_map(|(segment, chunked)| {
         chunked.chunks.into_iter().scan(segment.range, |remaining, chunk| {

@@ -22,7 +22,7 @@ use crate::records::listing::Listed;
 /// How many directories of an object store are looked up or created at the same time.
 const CONCURRENT_REQUESTS: usize = 32;
 
-/// Whether the target's directories restrict access. A marker object does not.
+/// Whether the target has real directories, whose modes restrict access. An object store has only marker objects.
 fn has_real_directories(pass: &Pass) -> bool {
     pass.target.capabilities().has_directories()
 }
@@ -33,6 +33,7 @@ pub(crate) async fn create_top(pass: &Pass, top_modes: &TopModes) -> Result<(), 
     let target = &pass.target;
     let top = RelativePath::root();
     let job = &pass.job;
+    // If the source states no mode, a folder that is updated in place gets the default mode under the umask.
     let stated = top_modes.of_source(&pass.sources).await?;
     let obeys_umask = job.mode.is_in_place() && has_real_directories(pass) && !job.sources.is_empty();
     let default = obeys_umask.then(|| modes::unstated(DIRECTORY_MODE, None, job.umask));
@@ -40,6 +41,8 @@ pub(crate) async fn create_top(pass: &Pass, top_modes: &TopModes) -> Result<(), 
     if job.mode.is_in_place()
         && let Some(existing) = top_modes.of_target(&**target).await?
     {
+        // Narrow the existing mode to the source's. `None` means that others may write to the directory, so it stays as
+        // it is.
         match stated.map_or(Some(existing), |source| modes::narrowed_top(existing, source)) {
             Some(narrowed) if narrowed != existing => mode = narrowed,
             None if !job.options.keep_owners => {
@@ -55,7 +58,7 @@ pub(crate) async fn create_top(pass: &Pass, top_modes: &TopModes) -> Result<(), 
     target.set_directory_mode(&top, mode | OWNER).await
 }
 
-/// Makes directories that the copy can write into, and records them.
+/// Creates the directories in `rows` at the target, with full access for their owner, and records them in the journal.
 pub(crate) async fn create(pass: &Arc<Pass>, rows: Vec<Listed>) -> Result<(), TransferError> {
     let lookups: Vec<_> = rows.into_iter().map(|row| with_mode(pass, row)).collect();
     let described: Vec<_> = stream::iter(lookups).buffered(CONCURRENT_REQUESTS).try_collect().await?;
@@ -69,8 +72,9 @@ pub(crate) async fn create(pass: &Arc<Pass>, rows: Vec<Listed>) -> Result<(), Tr
     pass.blocking(move |pass| pass.journal.record(&pass.job.id, &made)).await
 }
 
-/// Adds the mode of a marker object, which a listing of [`Detail::Tags`] lacks. Also returns whether the row's mode is
-/// to be set as it is, or is only the default.
+/// Completes a directory's row with the mode from its marker object, which a bucket's listing lacks.
+///
+/// The returned flag is `true` if the source really states the mode, and `false` if it may be only the default.
 async fn with_mode(pass: &Pass, mut row: Listed) -> Result<(Listed, bool), TransferError> {
     let mut marked = None;
     if pass.detail(&row) == Detail::Tags && !row.tag.0.is_empty() {
@@ -83,7 +87,9 @@ async fn with_mode(pass: &Pass, mut row: Listed) -> Result<(Listed, bool), Trans
 }
 
 /// Creates one directory or marker object with its mode, unless the target has it already. Returns its record for the
-/// journal, or `None` if the target refuses it. Unless `is_stated`, the umask applies.
+/// journal, or `None` if the target refuses it.
+///
+/// `is_stated` says that the mode is the source's own. Otherwise it is a default, to which the umask applies.
 async fn create_one(pass: &Pass, row: Listed, is_stated: bool) -> Result<Option<Done>, TransferError> {
     let Listed { path, entry, tag, .. } = row.clone();
     let Entry::Directory { mode } = entry else { return Ok(None) };
@@ -93,7 +99,8 @@ async fn create_one(pass: &Pass, row: Listed, is_stated: bool) -> Result<Option<
     let is_right = |target_row: &Listed| !is_stated || (mode & OWNER == OWNER && target_row.entry == entry);
     let is_up_to_date = is_real && target_row.as_ref().is_some_and(is_right);
     if !is_up_to_date && !verbatim::keeps_marker(pass, &path, mode)? {
-        // An existing marker is written again, since it may hold another mode.
+        // An empty directory needs a marker object. An existing marker is written again, since it may hold another
+        // mode.
         let needs_marker =
             target_row.is_some_and(|target_row| !target_row.tag.0.is_empty()) || !pass.listing.has_children(&path)?;
         let write = async {

@@ -33,9 +33,9 @@ use crate::flow::{Load, Slot, Step};
 use crate::kept::Method;
 use crate::records::listing::Listed;
 
-/// How often a file that keeps changing is attempted. A file of a single part gets more attempts, because it is cheap
-/// to read again.
+/// How often a multipart file that keeps changing is attempted.
 const ATTEMPTS_IN_PARTS: u32 = 3;
+/// How often a single-part file that keeps changing is attempted. It is cheap to read again, so it gets more attempts.
 const ATTEMPTS_WHOLE: u32 = 12;
 
 /// How a file got to the target.
@@ -43,6 +43,7 @@ enum Outcome {
     Written,
     /// The file was written, with this many bytes taken from its old version.
     Patched(u64),
+    /// The target already had the contents, so nothing was transferred.
     Reused,
 }
 
@@ -50,6 +51,7 @@ enum Outcome {
 /// that hold somebody else's file are skipped.
 pub(crate) fn record_intents(writer: &Writer, paths: Vec<RelativePath>) -> Result<(), TransferError> {
     let Pass { job, journal, steps, .. } = &*writer.pass;
+    // Intents matter only where others may write too: in a mirror or a shared target.
     if !job.shares_target && job.mode.rules().is_none() {
         return Ok(());
     }
@@ -62,7 +64,8 @@ pub(crate) fn record_intents(writer: &Writer, paths: Vec<RelativePath>) -> Resul
     journal.record_intents(&job.id, &own)
 }
 
-/// Starts the copy of each file once there is room for it in `set`.
+/// Spawns tasks in `set` that copy `files`, small local ones in batches. Waits for earlier tasks whenever too many are
+/// running, and returns their first error.
 pub(crate) async fn spawn_copies(
     writer: &Arc<Writer>,
     set: &mut JoinSet<Result<(), TransferError>>,
@@ -87,7 +90,8 @@ pub(crate) async fn spawn_copies(
     Ok(())
 }
 
-/// Copies a file or symlink, or reports why it cannot.
+/// Copies one file or symlink, and counts it. If it changes at the source meanwhile, it is attempted again. If it
+/// cannot be copied, the reason is reported.
 async fn copy_entry(writer: &Arc<Writer>, mut row: Listed) -> Result<(), TransferError> {
     let pass = &writer.pass;
     let candidates = writer.candidates(&row)?;
@@ -95,10 +99,12 @@ async fn copy_entry(writer: &Arc<Writer>, mut row: Listed) -> Result<(), Transfe
     let owner = foreign::before_write(pass, &row, &candidates).await?;
     let mut outcome =
         Box::pin(writer.attempt(&row, &candidates)).await.map_err(|error| writer.unless_in_doubt(&row, error));
-    // While the source is still being listed, a file gets only one attempt. The planned writes take over a failure.
+    // While the source is still being listed, a file gets only one attempt. After a failure, the planned writes try it
+    // again.
     if let Some(ahead) = &writer.ahead {
         match outcome {
-            // A lost node may still write this file. Report that now, because the planned writes would not know of it.
+            // A node whose task went unanswered may still write this file. Report that now, because the planned writes
+            // would not know of it.
             Err(FileError::Skipped(reason @ FileReason::Changing, why)) => {
                 pass.steps.hand_back(&row.path)?;
                 return pass.report(&row.path, reason, &why);
@@ -135,6 +141,8 @@ async fn copy_entry(writer: &Arc<Writer>, mut row: Listed) -> Result<(), Transfe
         writer.give_up_any(&row.path).await?;
         outcome = Box::pin(writer.attempt_appended(&mut row, &candidates)).await;
     }
+
+    // Count a success, or report the failure.
     if matches!(outcome, Ok(Outcome::Written | Outcome::Patched(_))) {
         foreign::written(pass, &row, &candidates, owner)?;
     }
@@ -160,8 +168,8 @@ async fn copy_entry(writer: &Arc<Writer>, mut row: Listed) -> Result<(), Transfe
     Ok(())
 }
 
-/// Reports a file whose listed version could not be read from the source. That fails a pass which must copy a given
-/// version, unless the pass is a check or is to report lost files.
+/// Reports a file whose listed version could not be read from the source. If the pass must copy a given version, this
+/// is an error instead, except in a check or when lost files are reported.
 fn report_not_copied(pass: &Pass, row: &Listed, candidates: &Candidates) -> Result<(), TransferError> {
     if pass.job.mode == Mode::Check {
         return match &candidates.target_row {
@@ -182,8 +190,11 @@ fn report_not_copied(pass: &Pass, row: &Listed, candidates: &Candidates) -> Resu
     pass.report(&row.path, reason, "it changed during every attempt to read it")
 }
 
-/// Leaves a file that failed during the listing to the planned writes. What its failure means may depend on the whole
-/// listing, for example on whether it belongs to a table.
+/// Hands a file that failed during the listing over to the planned writes, which try it again. A transient error is
+/// returned instead.
+///
+/// What the failure means may depend on the whole listing, for example on whether the file belongs to a table.
+/// Cancelling `ahead` stops all writing during the listing.
 fn leave_to_plan(
     pass: &Pass,
     ahead: &CancellationToken,
@@ -228,10 +239,14 @@ impl Writer {
         if self.reuse_without_download(row, candidates).await? {
             return Ok(Outcome::Reused);
         }
+        // The file cannot be written, or no source has it. `Changed` makes the caller report it as different or
+        // missing.
         if self.pass.job.is_read_only() || row.mount == Listed::NOWHERE {
             return Err(FileError::Changed);
         }
-        let Entry::File(listed) = row.entry else { return self.link(row, row.entry.clone()).await };
+
+        // Transfer a link, or a file by a server-side copy, as changed chunks, or in parts.
+        let Entry::File(listed) = row.entry else { return self.write_symlink(row, row.entry.clone()).await };
         if self.try_server_side_copy(row, &listed).await? {
             return Ok(Outcome::Written);
         }
@@ -247,6 +262,9 @@ impl Writer {
             self.large(row, &file, &attributes, None).await?;
             return Ok(Outcome::Written);
         }
+
+        // A single-part file is copied by another node if one takes it. Otherwise it is read here, from the spool of an
+        // earlier run or from the source.
         let Offered::Here(_lease) = self.offer_file(row, candidates).await? else { return Ok(Outcome::Written) };
         let slot = self.pass.flow.admit(Load::File, listed.size).await?;
         let (backend, path) = self.pass.source(row);
@@ -290,8 +308,10 @@ impl Writer {
         Ok(Outcome::Patched(delta.reused()))
     }
 
-    /// Copies a commit file that has changed at the source since the listing, from the contents that were saved in
-    /// memory then. The current contents may name data files that this pass does not copy.
+    /// Copies a table's commit file that has changed at the source, using the contents that were saved in memory during
+    /// the listing. Without saved contents the file is skipped.
+    ///
+    /// The current contents are not used, because they may name data files that this pass does not copy.
     async fn attempt_pinned(self: &Arc<Self>, row: &Listed, candidates: &Candidates) -> Result<Outcome, FileError> {
         let Some(pinned) = self.pass.tables.pinned.get(&row.path) else {
             let why = "this commit was replaced or removed after its table was listed";
@@ -301,7 +321,8 @@ impl Writer {
         self.write_whole(row, pinned.entry.clone(), &pinned.attributes, read, candidates).await
     }
 
-    /// Copies the version that the source has now, and makes `row` describe it.
+    /// Copies the current version of a file that has changed since the listing, and updates `row` to that version. A
+    /// file that is gone is skipped as vanished.
     async fn attempt_current(
         self: &Arc<Self>,
         row: &mut Listed,
@@ -323,8 +344,8 @@ impl Writer {
         if row.size() > part_size || !matches!(row.entry, Entry::File(_)) {
             return self.attempt(row, &self.candidates(row)?).await;
         }
-        // Read the metadata and the contents in one call, which gives a busy writer the least time to interfere. Leave
-        // room for a file that has grown.
+        // Read the metadata and the contents in one call, which gives a busy writer the least time to interfere. The
+        // file may have grown, so allow twice its size: at least 64 KiB, and at most one part.
         let room = (row.size() * 2).max(64 << 10).min(part_size);
         let slot = self.pass.flow.admit(Load::File, room).await?;
         let (Found { entry, tag, .. }, data) =
@@ -356,6 +377,8 @@ impl Writer {
                 .map_err(|error| self.pass.source_error(error))?
                 .ok_or(FileError::Changed)
         };
+        // Hash the file's beginning before and after hashing all of it. If the beginning is unchanged, the file was
+        // only appended to.
         let beginning = digest_of(earlier_size).await?;
         let file = match backend.stat(&path).await.map_err(|error| self.pass.source_error(error))?.entry {
             Entry::File(file) if file.size >= earlier_size => {
@@ -376,7 +399,8 @@ impl Writer {
         self.write_whole(row, row.entry.clone(), &Attributes::default(), (data, slot), candidates).await
     }
 
-    /// Writes an entry that was read in one piece. An object may have turned out to be a symlink.
+    /// Writes, verifies and records an entry whose `data` was read in one piece, unless the target has those contents
+    /// already. The entry is a symlink if the listed object turned out to store one.
     async fn write_whole(
         self: &Arc<Self>,
         row: &Listed,
@@ -387,7 +411,7 @@ impl Writer {
     ) -> Result<Outcome, FileError> {
         let Entry::File(file) = entry else {
             self.pass.meter.less(row.size());
-            return self.link(row, entry).await;
+            return self.write_symlink(row, entry).await;
         };
         let _held = self.pass.buffered.hold();
         let digest = self.pass.flow.time(Step::Hash, hash(data.clone(), Digest::of)).await?;
@@ -398,6 +422,9 @@ impl Writer {
         if self.reuse(row, &file, attributes, candidates, true).await? {
             return Ok(Outcome::Reused);
         }
+
+        // Save the old file for the kept versions, and write the new one. If the target stalls, the data is spooled to
+        // disk meanwhile.
         self.pass.set_aside(&row.path, file.digest, Method::Link).await?;
         self.pass.meter.copied(file.size);
         let typed = self.pass.source(row).0.attributes_to_write(&row.path, attributes);
@@ -417,7 +444,7 @@ impl Writer {
     }
 
     /// Creates a symlink at the target, verifies it and records it in the journal.
-    async fn link(&self, row: &Listed, entry: Entry) -> Result<Outcome, FileError> {
+    async fn write_symlink(&self, row: &Listed, entry: Entry) -> Result<Outcome, FileError> {
         let Entry::Symlink { target } = &entry else { return Err(FileError::Changed) };
         self.pass.set_aside(&row.path, None, Method::Link).await?;
         let Written { tag, checked } = self.pass.target.make_symlink(&row.path, target).await?;
@@ -450,6 +477,7 @@ impl Writer {
         let mut dropped =
             self.pass.target.keeps_attributes().then(|| self.pass.target.dropped_attributes(attributes)).flatten();
         let only_tags = || Attributes { tags: attributes.tags.clone(), ..Attributes::default() };
+        // If the target claims to keep tags, check that it really shows them.
         if !attributes.tags.is_empty()
             && self.pass.target.dropped_attributes(&only_tags()).is_none()
             && !Box::pin(self.shows_tags(&row.path)).await?

@@ -16,8 +16,10 @@ const REPLACED: &str = "replaced a file that Fluvial did not write";
 const TAKEN_OVER: &str =
     "took over an equal file that Fluvial did not write; it is now changed and removed with the source's";
 
-/// Returns the owner of the target's file that a row is about to replace. The owner stays unknown if the copy will read
-/// that file later anyway.
+/// Returns who wrote the target's file that `row` is about to replace, reading that file if necessary.
+///
+/// If both files have the same size, an unknown owner stays unknown, because the copy will read the file anyway to
+/// compare it.
 pub(crate) async fn before_write(
     pass: &Arc<Pass>,
     row: &Listed,

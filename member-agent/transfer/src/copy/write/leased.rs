@@ -5,7 +5,7 @@
 //! place.
 //!
 //! Invariant: nodes write only files that the target lacks, and all writes of a pass to such a path have the same
-//! contents. A late write of a lost node therefore destroys nothing.
+//! contents. A late write by a node that has stopped answering therefore destroys nothing.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -33,24 +33,28 @@ use crate::records::listing::Listed;
 const INVITE_INTERVAL: Duration = Duration::from_secs(1);
 /// The most files in progress. It bounds this machine's memory for files that other nodes are copying.
 const MAX_OPEN_FILES: usize = 8192;
-/// The pause before a task that a node did not finish is tried again. It lets the last requests of a lost node arrive
-/// first. In a store where each write gets a new tag, a late write would otherwise fail the verification.
+/// The pause before a task that a node did not finish is tried again, which lets that node's last requests arrive
+/// first.
+///
+/// In a store where each write gets a new tag, a late write would otherwise fail the verification.
 const SETTLE: Duration = Duration::from_secs(2);
 
 /// Where a transfer takes place.
 pub(crate) enum Offered<T> {
     /// A node has done the transfer.
     Done(T),
-    /// This machine must do the transfer, and hold the lease meanwhile.
+    /// This machine must do the transfer. If there is a lease, it must be held until the transfer ends.
     Here(Option<Lease>),
 }
 
+/// Describes a listed file for a task that is sent to a node.
 fn source_file(row: &Listed) -> SourceFile {
     SourceFile { mount: row.mount, path: row.path.clone(), tag: row.tag.0.clone() }
 }
 
 impl Writer {
-    /// Runs `write`. As soon as `work` yields the amount to copy, invites as many nodes as that amount can keep busy.
+    /// Runs `write` with the help of the cluster's other nodes, if there are any. Once `work` yields the amount to
+    /// copy, invites as many nodes as that amount can keep busy.
     pub(crate) async fn with_nodes<T>(&self, work: impl Future<Output = Payload>, write: impl Future<Output = T>) -> T {
         let Some(cluster) = self.cluster.clone() else { return write.await };
         let keep_nodes = async {
@@ -68,8 +72,8 @@ impl Writer {
         written
     }
 
-    /// Creates the pool of machines, and keeps inviting the cluster's nodes to it, adding streams as machines join. It
-    /// runs until it is dropped.
+    /// Creates the pool of machines, and keeps inviting the cluster's nodes to it, adding streams as machines join.
+    /// Never returns; it stops inviting when the run shuts down.
     async fn keep_nodes(&self, cluster: Arc<dyn Cluster>, work: Payload) -> Infallible {
         let limits = self.pass.job.limits();
         let wanted = machines_for(work);
@@ -119,8 +123,11 @@ impl Writer {
         (self.pass.flow.open_files() * shares).min(MAX_OPEN_FILES)
     }
 
-    /// Offers a task to the nodes until one of them has done it or it is assigned to this machine. Pausing the copy
-    /// waits until the returned token is dropped.
+    /// Offers a task to the machines of the pool until a node has done it, or this machine must do it. A task that a
+    /// node declines or fails is done here.
+    ///
+    /// A node's outcome comes with a token. Pausing the copy waits until that token is dropped, so that the outcome can
+    /// be recorded first.
     async fn offer(
         &self,
         pool: &Arc<Pool>,
@@ -134,6 +141,7 @@ impl Writer {
             self.pass.buffered.read(pool.cluster.charge(bytes)).await;
             let held = self.pass.buffered.hold();
             let outcome = node.ask(task.clone()).await;
+            // After a failure or a lost connection, the node may still write the file.
             if let (Task::File(file), None | Some(Outcome::Failed(_))) = (&task, &outcome) {
                 pool.doubt(&file.source.path);
             }
@@ -152,14 +160,16 @@ impl Writer {
     /// nodes have left, so that no late write can put one out of order.
     fn pool_for(&self, row: &Listed) -> Option<&Arc<Pool>> {
         let pool = self.pool.get()?;
-        // Raw keys stay on this machine, because the backends of other nodes would take their escaped paths literally.
+        // Keys that are not valid paths stay on this machine too, because the backends of other nodes would take their
+        // escaped paths literally.
         if self.pass.tables.commit(row).is_some() || raw_keys::is_raw(&row.path) {
             return None;
         }
         Some(pool)
     }
 
-    /// Offers a single-part file to all machines, unless the file must first be compared with a file at the target.
+    /// Offers a single-part file to the other nodes, and records it as done if one copies it. A file stays on this
+    /// machine if the target may already have its contents, or if they are in the spool.
     pub(crate) async fn offer_file(&self, row: &Listed, candidates: &Candidates) -> Result<Offered<()>, TransferError> {
         let is_new = candidates.target_row.is_none()
             && candidates.old_name.is_none()
@@ -181,7 +191,8 @@ impl Writer {
         }
     }
 
-    /// Offers one part of a file to all machines.
+    /// Offers one part of a file to the other nodes, and records it in the journal if one copies it. `Offered::Here`
+    /// means that this machine must copy it.
     pub(crate) async fn offer_part(
         &self,
         row: &Listed,
@@ -193,8 +204,8 @@ impl Writer {
         let (Some(pool), Ok(number)) = (self.pool_for(row), u32::try_from(number)) else {
             return Ok(Offered::Here(None));
         };
-        // A spooled part is already on this machine, and an upload with ordered parts belongs to one of its
-        // connections.
+        // Copy the part here if an earlier run saved it on this machine's disk, or if the target needs the parts in
+        // order, which ties the upload to one connection.
         if self.spool.leftover(row, offset, length).is_some() || self.pass.target.part_limits().in_order {
             return Ok(Offered::Here(None));
         }
@@ -211,8 +222,10 @@ impl Writer {
         }
     }
 
-    /// Skips a changed file instead of copying its new version, if a lost node may still overwrite it with the listed
-    /// version.
+    /// Turns a `Changed` error into a skip if a node may still write the file's listed version, after a failed or
+    /// unanswered task. Other errors are returned unchanged.
+    ///
+    /// Otherwise the new version would be copied, and the node's late write could overwrite it.
     pub(crate) fn unless_in_doubt(&self, row: &Listed, error: FileError) -> FileError {
         let is_in_doubt = || self.pool.get().is_some_and(|pool| pool.is_in_doubt(&row.path));
         if matches!(error, FileError::Changed) && self.pass.job.source_root.is_none() && is_in_doubt() {

@@ -24,7 +24,8 @@ pub(crate) async fn has_failures(pass: &Arc<Pass>) -> Result<bool, TransferError
     Ok(pass.blocking(|pass| pass.listing.store_report(&pass.blocks)).await?.failed > 0)
 }
 
-/// Reads the first byte of each obstructed file, and reports those that cannot be read, or whose obstacle must stay.
+/// Checks the writes that wait for a removal, before anything is removed. Reports each file that cannot be read at the
+/// source, or that is blocked by an edited file which must stay.
 pub(crate) async fn probe(pass: &Arc<Pass>) -> Result<(), TransferError> {
     Box::pin(refuse_edited(pass)).await?;
     let mut after = None;
@@ -36,8 +37,11 @@ pub(crate) async fn probe(pass: &Arc<Pass>) -> Result<(), TransferError> {
     Ok(())
 }
 
-/// Refuses the writes that are blocked by an object which somebody has edited, since such an object is never removed. A
-/// folder refuses those writes itself, but a bucket accepts `a` beside `a/b`, and may then list only one of the two.
+/// Reports as refused the writes that an edited object blocks, because an object that somebody has changed is never
+/// removed.
+///
+/// This is needed only for buckets. A folder refuses such writes itself, but a bucket accepts `a` beside `a/b`, and may
+/// then list only one of the two.
 async fn refuse_edited(pass: &Arc<Pass>) -> Result<(), TransferError> {
     if pass.job.mode.is_exact() || pass.target.capabilities().has_directories() {
         return Ok(());
@@ -52,9 +56,9 @@ async fn refuse_edited(pass: &Arc<Pass>) -> Result<(), TransferError> {
             if is_as_written(pass, &target_row).await? {
                 continue;
             }
-            for place in std::iter::successors(Some(path.clone()), RelativePath::parent) {
-                if pass.steps.is_obstructed(&place)? && pass.steps.writes.get(&place)?.is_some() {
-                    pass.report(&place, FileReason::Refused, EDITED)?;
+            for blocked in std::iter::successors(Some(path.clone()), RelativePath::parent) {
+                if pass.steps.is_obstructed(&blocked)? && pass.steps.writes.get(&blocked)?.is_some() {
+                    pass.report(&blocked, FileReason::Refused, EDITED)?;
                 }
             }
         }
@@ -75,7 +79,7 @@ async fn probe_file(pass: &Pass, row: &Listed) -> Result<(), TransferError> {
     }
 }
 
-/// Leaves the obstacles where they are, and reports what cannot be written because of them.
+/// Postpones the removal of the entries that block writes to a later pass, and reports the blocked writes as refused.
 pub(crate) async fn hold_back(pass: &Arc<Pass>) -> Result<(), TransferError> {
     let mut after = None;
     while let Some(rows) = pass.next_writes(&mut after, Some(true)).await? {

@@ -22,7 +22,8 @@ use crate::records::journal::{DonePart, Upload};
 use crate::records::listing::Listed;
 
 impl Writer {
-    /// Copies a file in parts. If the store loses the upload or one of its parts, starts the file once more.
+    /// Copies a large file in parts, taking unchanged ranges from its old version if there is a `delta`. If the store
+    /// loses the upload or one of its parts, starts the file once more.
     pub(crate) async fn large(
         self: &Arc<Self>,
         row: &Listed,
@@ -48,6 +49,7 @@ impl Writer {
         attributes: &Attributes,
         delta: Option<&Arc<Delta>>,
     ) -> Result<(), FileError> {
+        // Begin or resume the upload, and copy the missing parts: concurrently, unless the target needs them in order.
         let part_size = self.upload_part_size(row, file.size)?;
         let count = usize::try_from(file.size.div_ceil(part_size)).unwrap_or(usize::MAX);
         let (upload, written_parts, already_complete) =
@@ -75,14 +77,17 @@ impl Writer {
                 parts[number] = Some(part);
             }
         }
+
+        // Check the file's digest before the completion replaces the target's file.
         let parts: Vec<DonePart> = parts.into_iter().flatten().collect();
         let values: Arc<Vec<ChainingValue>> = Arc::new(parts.iter().map(|part| part.value).collect());
-        // The hashes of the parts combine into the file's digest, so the parts of earlier attempts are not read from
-        // the source again. It is checked before the completion, which replaces the target's file.
+        // The hashes of the parts combine into the digest, so the parts of earlier attempts need not be read again.
         let digest = merge(file.size, part_size, &values);
         if row.entry.digest().is_some_and(|expected| expected != digest) {
             return Err(FileError::Changed);
         }
+
+        // Complete the upload, unless an earlier run has done so.
         let Written { tag: target_tag, checked } = match already_complete {
             Some(tag) => Written { tag, checked: false },
             None => {
@@ -99,6 +104,8 @@ impl Writer {
                 completed?
             }
         };
+
+        // Read back the parts that the target's own checksum does not vouch for.
         let mut read_back: Vec<usize> = (0..count).collect();
         if self.pass.trusts(checked) {
             // Parts that an earlier run wrote into a directory are read back, because anybody may have changed the
@@ -116,7 +123,7 @@ impl Writer {
                 let value = values[number];
                 let offset = number as u64 * part_size;
                 let length = part_length(file.size, part_size, number);
-                async move { writer.same_part(&path, &tag, offset, length, value).await }
+                async move { writer.verify_part(&path, &tag, offset, length, value).await }
             })
             .await?;
         if are_parts_equal.contains(&false) {
@@ -143,8 +150,10 @@ impl Writer {
         parts
     }
 
-    /// Returns the part size of the file's unfinished upload, or else the size that suits the target now. It is chosen
-    /// to give at least two parts.
+    /// Returns the part size for a file of `size` bytes. If the job adapts, a resumed upload keeps its size, and a new
+    /// one gets the size that flow control suggests.
+    ///
+    /// The result is small enough to give at least two parts, but never below the job's or the target's minimum.
     fn upload_part_size(&self, row: &Listed, size: u64) -> Result<u64, TransferError> {
         let smallest = self.pass.part_size(size);
         let begun = self
@@ -182,12 +191,13 @@ impl Writer {
         }
     }
 
+    /// Whether the target is an object store rather than a file system.
     fn target_is_store(&self) -> bool {
         !self.pass.target.capabilities().has_directories()
     }
 
-    /// Records a placeholder for an upload that the store is about to begin. A later run that finds the placeholder
-    /// aborts that upload.
+    /// Records a `placeholder` upload id in the journal before the store begins an upload. If the process dies before
+    /// the real id is recorded, a later run finds the placeholder and aborts that upload.
     pub(crate) fn announce(&self, path: &RelativePath, placeholder: &str) -> Result<(), TransferError> {
         let path = path.clone();
         let upload = placeholder.to_owned();
@@ -196,8 +206,10 @@ impl Writer {
             .begin(&self.pass.job.id, &Upload { path, upload, part_size: 0, source_tag: Tag(String::new()) })
     }
 
-    /// Runs a server-side copy, which may begin an upload of its own. Returns `None` if the file has an unfinished
-    /// upload, which is resumed instead.
+    /// Runs the server-side `copy` of a file. A large copy may begin a multipart upload, so a placeholder is journaled
+    /// meanwhile.
+    ///
+    /// Returns `None` without running `copy` if the file has an unfinished upload, which is resumed instead.
     pub(crate) async fn inside_store(
         &self,
         path: &RelativePath,
@@ -216,8 +228,11 @@ impl Writer {
         Ok(written)
     }
 
-    /// Resumes an upload, returning its finished parts, or starts a new one. The last value is the tag of a file in a
-    /// directory that was completed but not journaled, which is then verified by read-back.
+    /// Resumes the file's upload, or begins a new one. Returns the upload's id, its finished parts, and a tag if the
+    /// upload is already complete.
+    ///
+    /// That last case arises when a run completed the file in a directory but did not journal it. The caller then
+    /// verifies it by reading it back.
     async fn open_upload(
         &self,
         row: &Listed,
@@ -247,6 +262,8 @@ impl Writer {
             }
             self.pass.target.abort(&row.path, &recorded.upload).await?;
         }
+
+        // Nothing can be resumed, so begin a new upload.
         if self.target_is_store() {
             self.announce(&row.path, UNRECORDED_UPLOAD)?;
         }
@@ -279,6 +296,7 @@ impl Writer {
         if delta.is_none() && self.can_stream(part) {
             return Box::pin(self.stream_part(part)).await;
         }
+        // Read the part: only its changed chunks, or from the spool of an earlier run, or from the source.
         let (data, slot) = if let Some(delta) = delta {
             self.read_changed(row, delta, offset, length).await?
         } else {
@@ -288,6 +306,8 @@ impl Writer {
                 None => (slot.read_part(|at, length| self.pass.read(row, offset + at, length)).await?, slot),
             }
         };
+
+        // Hash and write it. If the target stalls, the data is spooled to disk meanwhile.
         let _held = self.pass.buffered.hold();
         let value = self.pass.flow.time(Step::Hash, hash(data.clone(), move |data| part_value(offset, data))).await?;
         self.pass.meter.copied(length);
@@ -298,8 +318,9 @@ impl Writer {
         self.record_part(part, value, receipt).await
     }
 
-    /// Whether a part read back from the target has the source's hash.
-    async fn same_part(
+    /// Reads a part back from the target, and returns whether it has the expected hash `value`. A local file is hashed
+    /// as it is read, so no memory is reserved for it.
+    async fn verify_part(
         &self,
         path: &RelativePath,
         tag: &Tag,

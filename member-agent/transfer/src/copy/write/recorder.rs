@@ -17,12 +17,14 @@ use crate::backend::local::{blocking, file_of_upload};
 use crate::flow::Flow;
 use crate::records::journal::{Done, Journal};
 
-/// Queue capacity. Each stream and in-flight small file waits on at most one record (256 streams × 8).
+/// The capacity of the queue of records. It suffices for 256 streams with 8 open files each, since each file waits for
+/// at most one record.
 const QUEUE: usize = 2048;
 /// How long a file's record waits for other records to share its commit. A commit costs as much processor time as
 /// copying several small files.
 const LINGER: Duration = Duration::from_millis(20);
 
+/// Records that await their commit, and the sender that signals when they are durable.
 type Waiting = (Vec<Done>, oneshot::Sender<()>);
 
 /// Sends records to the loop that commits them to the journal.
@@ -32,8 +34,8 @@ pub(crate) struct Recorder {
 }
 
 impl Recorder {
-    /// Returns once `done` is durable. If the commit loop has failed, this call never succeeds, and the loop's error
-    /// ends the copy.
+    /// Queues one record for the journal, and returns once it is durable. If the commit loop has failed, this call
+    /// never succeeds, and the loop's error ends the copy.
     pub(crate) async fn record(&self, done: Done) -> Result<(), TransferError> {
         self.record_all(vec![done]).await
     }
@@ -62,6 +64,7 @@ pub(crate) fn recorder(
     let run = async move {
         let mut batch = Vec::new();
         while receiver.recv_many(&mut batch, QUEUE).await > 0 {
+            // Wait up to `LINGER` for more records, so that they share one commit.
             let deadline = Instant::now() + LINGER;
             // Parts are committed immediately, because a part blocks its stream while it waits.
             let is_part = |(done, _): &Waiting| matches!(done[..], [Done::Part(_)]);
@@ -71,6 +74,8 @@ pub(crate) fn recorder(
             while batch.len() < flow.files_per_commit().max(fewest) && !batch.iter().any(is_part) {
                 let Ok(1..) = timeout_at(deadline, receiver.recv_many(&mut batch, QUEUE)).await else { break };
             }
+
+            // Sync the files at the target, then commit the records, and then wake their senders.
             let (done, waiting): (Vec<_>, Vec<_>) = std::mem::take(&mut batch).into_iter().unzip();
             let done: Vec<_> = done.into_iter().flatten().collect();
             if let Some(target) = &target {
@@ -93,7 +98,8 @@ pub(crate) fn recorder(
     (Recorder { sender }, run)
 }
 
-/// The files that must be synced before `done` is recorded. Parts that went to a server are durable already.
+/// Returns the target's files that must be synced before `done` is recorded, including the temporary files of
+/// unfinished local uploads. Parts that went to a server are durable already.
 fn written_files(
     done: &[Done],
     target: &dyn StorageBackend,

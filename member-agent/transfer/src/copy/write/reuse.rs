@@ -44,26 +44,27 @@ use crate::kept::Method;
 use crate::records::journal::DoneFile;
 use crate::records::listing::{Listed, tag_in};
 
-/// The places that may already have the contents of a file.
+/// The files at the target, or in its previous copy, that may already have the contents of a source's file.
 pub(crate) struct Candidates {
     /// The file or link that the target has at the same path.
     pub(crate) target_row: Option<Listed>,
     /// The digest of `target_row`, once it is known; `None` if that file has another size or cannot be read.
     pub(crate) target_digest: OnceCell<Option<Digest>>,
-    /// What the job has recorded for the path.
+    /// The journal's record of the file at the same path.
     pub(crate) recorded: Option<DoneFile>,
     /// The journal's record of the file that the plan assumes was renamed to this path.
     pub(crate) old_name: Option<DoneFile>,
-    /// What the previous copy of the series has at the path.
+    /// The journal's record of this path in the previous complete copy of the dataset.
     pub(crate) in_previous: Option<DoneFile>,
 }
 
 impl Candidates {
+    /// Whether no existing file could have the contents, so that they must be transferred.
     pub(crate) const fn is_empty(&self) -> bool {
         self.target_row.is_none() && self.old_name.is_none() && self.in_previous.is_none()
     }
 
-    /// The job's record, if nobody has touched the target's file since.
+    /// Returns the journal's record of the target's file, if that file still has the recorded tag.
     fn intact(&self) -> Option<&DoneFile> {
         self.recorded
             .as_ref()
@@ -78,7 +79,7 @@ struct Evidence {
     must_rehash: bool,
     /// The journal has a record of this version of the file, at this path or at an old one.
     has_record: bool,
-    /// Source and target list the same checksum for it.
+    /// Source and target list the same checksum for the file.
     has_same_checksum: bool,
     /// The target still has the file that the job recorded at this path.
     is_target_intact: bool,
@@ -90,15 +91,15 @@ struct Evidence {
 /// How the digest of a source's file is found.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Lookup {
-    /// It is taken from the journal's record.
+    /// The digest is taken from the journal's record.
     Record,
-    /// It is the digest of the target's file.
+    /// Both ends list the same checksum, so the digest of the target's file is used.
     Target,
     /// The source is asked, in case it can tell without a transfer.
     Ask,
     /// The source is asked, and the file is read if the source cannot tell.
     AskOrRead,
-    /// It is cheaper to learn the digest by copying the file.
+    /// The digest is not looked up, because it is cheaper to learn it by copying the file.
     Skip,
 }
 
@@ -112,11 +113,12 @@ impl Lookup {
         } else if file.has_same_checksum {
             Self::Target
         } else if file.is_object && (file.is_single_part || file.is_target_intact) {
-            // A single-part object is compared after it has been read anyway, and an object that was uploaded again has
-            // most likely changed.
+            // Such an object is not worth a lookup. A single-part one is compared after it has been read anyway, and
+            // one that was uploaded again since it was recorded has most likely changed.
             Self::Skip
         } else if file.is_single_part || (!file.is_local && file.is_target_intact) {
-            // Hashing a file on a server that has most likely changed would mean downloading it twice.
+            // Do not read the file just to hash it. A single-part file is compared after it has been read anyway, and a
+            // remote file that has most likely changed would be downloaded twice.
             Self::Ask
         } else {
             Self::AskOrRead
@@ -126,7 +128,7 @@ impl Lookup {
 
 /// Turns the failure of a server-side copy into `None`, so that the file is transferred normally. Outages and
 /// throttling remain errors.
-fn optional(written: Result<Option<Written>, TransferError>) -> Result<Option<Written>, TransferError> {
+fn none_if_refused(written: Result<Option<Written>, TransferError>) -> Result<Option<Written>, TransferError> {
     match written {
         Err(error) if error.is_throttled() || matches!(error, TransferError::Unreachable { .. }) => Err(error),
         written => Ok(written.unwrap_or_default()),
@@ -154,7 +156,8 @@ impl Writer {
         })
     }
 
-    /// A row's entry with the metadata that its listing lacks.
+    /// Returns a listed entry with its full metadata, asking the source if the listing lacks some. Fails with `Changed`
+    /// if the source has another version by now.
     pub(crate) async fn describe(&self, row: &Listed) -> Result<Entry, FileError> {
         if self.pass.detail(row) == Detail::Full {
             return Ok(row.entry.clone());
@@ -168,7 +171,8 @@ impl Writer {
         if found.tag == row.tag { Ok(found.entry) } else { Err(FileError::Changed) }
     }
 
-    /// The attributes of a source's object, if the target can keep any.
+    /// Fetches the attributes of a source's object, such as its content type and tags. They are empty if the source is
+    /// a folder or the target keeps none.
     pub(crate) async fn attributes(&self, row: &Listed) -> Result<Attributes, FileError> {
         let (backend, path) = self.pass.source(row);
         if !self.pass.target.keeps_attributes() || backend.source_detail() == Detail::Full {
@@ -198,13 +202,15 @@ impl Writer {
             || self.pass.digest_at(&self.pass.target, &row.path, &written.tag, file.size).await? == file.digest)
     }
 
-    /// Reuses contents if the file's digest is known, or is cheaper to find than to transfer the file.
+    /// Tries to finish a file with contents that the target already has, using only digests that are cheaper to find
+    /// than a transfer. Returns `false` if the file still has to be transferred.
     pub(crate) async fn reuse_without_download(
         self: &Arc<Self>,
         row: &Listed,
         candidates: &Candidates,
     ) -> Result<bool, FileError> {
         let Entry::File(listed) = &row.entry else { return self.keep_link(row, candidates).await };
+        // A check has no digest to compare with here, so it verifies the target's file in another way.
         if self.pass.job.mode == Mode::Check && listed.digest.is_none() {
             return match &candidates.target_row {
                 Some(target_row) if Box::pin(self.has_undigested(row, listed, candidates)).await? => {
@@ -217,6 +223,9 @@ impl Writer {
         if candidates.is_empty() || self.pass.journal.upload(&self.pass.job.id, &row.path)?.is_some() {
             return Ok(false);
         }
+
+        // Keep the target's file if it has the recorded digest and the source is unchanged. A job that reads everything
+        // again does not take this shortcut for a file that has lost attributes.
         let at_target = *candidates.target_digest.get_or_try_init(|| self.digest_at_target(row, candidates)).await?;
         let is_unchanged = |done: &&DoneFile| !self.pass.job.rereads_source && self.pass.is_unchanged(row, done);
         if let Some(done) = candidates.recorded.as_ref().filter(is_unchanged)
@@ -227,9 +236,13 @@ impl Writer {
         {
             return self.keep_file(row, &file, &Attributes::default(), target_row).await;
         }
+
+        // With no file to compare at this path or an old one, only the previous copy can help.
         if at_target.is_none() && candidates.old_name.is_none() {
             return Ok(self.copy_from_previous(row, candidates.in_previous.as_ref().filter(is_unchanged)).await?);
         }
+
+        // Otherwise find the source's digest, and look for a file at the target that has it.
         let Some(digest) = self.source_digest(row, candidates, at_target).await? else { return Ok(false) };
         let Entry::File(file) = self.describe(row).await? else { return Ok(false) };
         let file = File { digest: Some(digest), ..file };
@@ -269,7 +282,8 @@ impl Writer {
         }
     }
 
-    /// The digest of the source's file, or `None` if it is cheaper to learn the digest by copying the file.
+    /// Returns the digest of the source's file, or `None` if it is cheaper to learn it by copying the file. `at_target`
+    /// is the digest of the target's file at the same path.
     async fn source_digest(
         self: &Arc<Self>,
         row: &Listed,
@@ -282,8 +296,8 @@ impl Writer {
         let (backend, path) = self.pass.source(row);
         let old_name = if backend.tag_identifies_contents(&row.tag) { candidates.old_name.as_ref() } else { None };
         let record = candidates.recorded.iter().chain(old_name).find(|done| tag_in(&done.source_tag) == row.tag.0);
-        // A job that reads everything again does not trust the store's checksums, which do not show damage on the
-        // store's disks.
+        // A job that reads everything again must hash a file that was recorded without a digest. It does not trust the
+        // store's checksums, which do not show damage on the store's disks.
         let lacks_digest = candidates.recorded.as_ref().is_some_and(|done| done.entry.digest().is_none());
         let lookup = Lookup::choose(Evidence {
             must_rehash: self.pass.job.rereads_source || (self.pass.job.rereads() && lacks_digest),
@@ -311,8 +325,11 @@ impl Writer {
         digest.map_err(|error| self.pass.source_error(error))
     }
 
-    /// Takes over the target's file at the same path, or renames a file that is to be removed. `holds_memory` says that
-    /// the caller has already reserved memory for the whole file, so waiting for more could deadlock.
+    /// Finishes a file by keeping the target's equal file at the same path, or by renaming an equal file that was to be
+    /// removed. Returns `false` if the file must be transferred.
+    ///
+    /// `holds_memory` says that the caller has already reserved memory for the whole file, so waiting for more could
+    /// deadlock.
     pub(crate) async fn reuse(
         self: &Arc<Self>,
         row: &Listed,
@@ -321,6 +338,7 @@ impl Writer {
         candidates: &Candidates,
         holds_memory: bool,
     ) -> Result<bool, FileError> {
+        // `equal` is the target's file at the same path, if it has the right digest.
         let equal =
             if candidates.target_digest.get() == Some(&file.digest) { candidates.target_row.as_ref() } else { None };
         // Find a file of the target that has the right contents: the one at this path, or one that is to be removed.
@@ -354,7 +372,11 @@ impl Writer {
         } else {
             self.pass.target.rename(&from.path, &from.tag, &row.path, &moved, typed.as_ref().unwrap_or(attributes))
         };
-        let Some(written) = optional(self.inside_store(&row.path, file, renamed).await)? else { return Ok(false) };
+        let Some(written) = none_if_refused(self.inside_store(&row.path, file, renamed).await)? else {
+            return Ok(false);
+        };
+
+        // Verify the result, and record it as a change of metadata or as a rename.
         let is_verified = if holds_memory {
             self.pass.trusts(written.checked) || self.reads_back(&row.path, &written.tag, file).await?
         } else {
@@ -382,8 +404,8 @@ impl Writer {
         Ok(is_verified)
     }
 
-    /// Whether an object with the right contents must be written again for its metadata. An object that another tool
-    /// wrote is never rewritten for that.
+    /// Whether an object that has the right contents must be written again to correct its metadata. An object that
+    /// another tool wrote is left as it is, and the difference is reported instead.
     async fn needs_new_metadata(
         &self,
         row: &Listed,
@@ -395,6 +417,7 @@ impl Writer {
             return Ok(false);
         }
         let entry = Entry::File(*file);
+        // The journal shows that the object was written with another mode or time.
         if candidates.intact().is_some_and(|done| done.entry != entry && done.entry != entry.without_digest()) {
             return Ok(true);
         }
@@ -417,8 +440,8 @@ impl Writer {
                 return self.pass.report(&row.path, FileReason::MetadataDropped, &why).map(|()| false);
             }
         }
-        // An object may have lost its last tag, so having no attributes is compared too. A file in a folder never has
-        // any, and its copy may have a type that was guessed from its name.
+        // Skip the comparison for a file from a folder, which has no attributes, and whose copy may have a guessed
+        // content type. An object without attributes is still compared, because it may have lost its last tag.
         if *attributes == Attributes::default() && !is_object {
             return Ok(false);
         }
@@ -482,8 +505,8 @@ impl Writer {
         Ok(true)
     }
 
-    /// Copies an unchanged file from the previous copy of the series. Returns false if the file is gone or damaged
-    /// there, so that it is transferred normally.
+    /// Copies an unchanged file server-side from the dataset's previous copy, where `old` is its record. Returns
+    /// `false` if there is no record or the file is gone or damaged, so that it is transferred.
     async fn copy_from_previous(self: &Arc<Self>, row: &Listed, old: Option<&DoneFile>) -> Result<bool, TransferError> {
         if self.pass.job.mode.is_in_place() {
             return Ok(false);
@@ -495,7 +518,9 @@ impl Writer {
         };
         let copied = self.pass.target.copy_server_side(&row.path, file, &*previous.backend, &row.path, target_tag);
         let copied = self.pass.flow.request(Step::Target, copied);
-        let Some(written) = optional(self.inside_store(&row.path, file, copied).await)? else { return Ok(false) };
+        let Some(written) = none_if_refused(self.inside_store(&row.path, file, copied).await)? else {
+            return Ok(false);
+        };
         if !self.is_verified(row, file, &written).await? {
             return Ok(false);
         }
@@ -508,8 +533,10 @@ impl Writer {
         Ok(true)
     }
 
-    /// Tries a server-side copy from the source, which needs support from the store and a digest in the manifest. It is
-    /// not used for a target that is in use, because the result is verified only after it is written.
+    /// Tries a server-side copy from the source, and returns whether it took place. It needs support from the store,
+    /// and a digest in the manifest.
+    ///
+    /// It is not used for a target that is in use, because the result is verified only after it is written.
     pub(crate) async fn try_server_side_copy(self: &Arc<Self>, row: &Listed, file: &File) -> Result<bool, FileError> {
         let (backend, path) = self.pass.source(row);
         if file.digest.is_none() || backend.source_detail() == Detail::Full || self.pass.job.mode.is_in_place() {

@@ -50,9 +50,11 @@ pub(crate) enum Copied {
     Known,
 }
 
-/// Whether the object `found` can be recorded without being read. `listed` is its entry in a manifest, if the pass
-/// copies a given version. `replaced` is the mirror's entry for the path, unless that is known to have the same
-/// contents.
+/// Whether the source's object `found` may be copied server-side, so that it is recorded without being read.
+///
+/// It must match `listed`, its entry in the manifest if a given version is copied. Without a `digest`, it must also
+/// differ in size or time from `replaced`, the mirror's file with other contents at that path. Nothing else would tell
+/// the two apart.
 fn can_record(found: File, digest: Option<Digest>, listed: Option<&Entry>, replaced: Option<&Entry>) -> bool {
     let is_as_listed = listed.is_none_or(|entry| entry.without_digest() == Entry::File(found));
     let looks_unchanged =
@@ -61,8 +63,9 @@ fn can_record(found: File, digest: Option<Digest>, listed: Option<&Entry>, repla
 }
 
 impl Writer {
-    /// The backend, path and tag of the object that has a row's contents.
-    async fn place_of(&self, row: &Listed) -> Result<(Arc<dyn Reader>, RelativePath, Tag), TransferError> {
+    /// Returns the backend, path and tag of the object that has a row's contents. For a kept version, that may be a
+    /// saved file under another path.
+    async fn locate_source(&self, row: &Listed) -> Result<(Arc<dyn Reader>, RelativePath, Tag), TransferError> {
         let (backend, path) = self.pass.source(row);
         match KeptVersion::behind(&**backend) {
             Some(version) => version.locate(&path).await.map(|(backend, found)| (backend, found.path, found.tag)),
@@ -81,8 +84,9 @@ impl Writer {
         if self.pass.journal.upload(&self.pass.job.id, &row.path)?.is_some() {
             return Ok(None);
         }
+        // Ask the store for the listed version of the object, and for a checksum that can prove its copy.
         let find = async {
-            let (backend, path, tag) = self.place_of(row).await?;
+            let (backend, path, tag) = self.locate_source(row).await?;
             let Some(bucket) = Objects::behind(&*backend) else { return Ok(None) };
             Ok(bucket.provable(&path, &tag).await?.map(|source| (backend.clone(), tag, source)))
         };
@@ -90,12 +94,14 @@ impl Writer {
         let Some((backend, tag, source)) = found else { return Ok(None) };
         let Some(from) = Objects::behind(&*backend) else { return Ok(None) };
         let Some(file) = self.file_to_copy(row, source.file(), candidates) else { return Ok(None) };
+        // Without a digest, the file must not have the path, size and time of another object that a kept version needs.
         if let Some(keeper) = self.pass.keeper.as_ref().filter(|_| file.digest.is_none())
             && keeper.has_other_object(&row.path, file, &tag).await?
         {
             return Ok(None);
         }
 
+        // Save the old file for the kept versions, and have the store copy the object.
         self.pass.set_aside(&row.path, file.digest, Method::Link).await?;
         let may_use_parts = file.size > self.pass.target.part_limits().smallest;
         if may_use_parts {
@@ -136,7 +142,8 @@ impl Writer {
         can_record(found, digest, listed, replaced.map(|done| &done.entry)).then_some(File { digest, ..found })
     }
 
-    /// Whether a journal record, of this path or of another, describes the same contents as a row.
+    /// Whether the journal's record `done` has the same contents as `row`, judging by their digests or by the source's
+    /// tag. A tag from another path counts only if it is a checksum.
     fn has_same_contents(&self, row: &Listed, digest: Option<Digest>, done: &DoneFile) -> bool {
         let names_contents = done.path == row.path || self.pass.source(row).0.tag_identifies_contents(&row.tag);
         (digest.is_some() && digest == done.entry.digest())
@@ -176,7 +183,10 @@ impl Writer {
         Ok(Copied::New)
     }
 
-    /// For a check: whether the target has the given file, for which the version's manifest has no digest.
+    /// Whether the target's file is intact, for a check whose manifest has no digest for it. Its size, time and the
+    /// store's own checksum are compared instead.
+    ///
+    /// An unreadable file is skipped in a read-only check, and otherwise counts as damaged.
     pub(crate) async fn has_undigested(
         &self,
         row: &Listed,

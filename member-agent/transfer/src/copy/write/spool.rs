@@ -24,12 +24,14 @@ use crate::records::listing::Listed;
 /// disk traffic.
 const STALL: Duration = Duration::from_secs(3);
 
-/// The spool of one job. It holds about as much as the job's memory.
+/// One job's directory for downloaded data that a stalled target has not accepted yet. It grows to about the job's
+/// memory limit.
 pub(crate) struct Spool {
     directory: PathBuf,
     is_used: bool,
+    /// Whether an earlier run has left a spool directory.
     has_leftovers: bool,
-    /// When the target last took a range.
+    /// When the target last accepted a write.
     last_delivery: Mutex<Instant>,
 }
 
@@ -46,7 +48,7 @@ impl Spool {
         (self.is_used && !row.tag.0.is_empty()).then(|| self.directory.join(name().as_str()))
     }
 
-    /// The file of a range that an earlier run has left.
+    /// Returns the spool file that an earlier run has left for this range of a file, if there is one.
     pub(crate) fn leftover(&self, row: &Listed, offset: u64, length: u64) -> Option<PathBuf> {
         self.has_leftovers.then(|| self.file(row, offset, length))?.filter(|file| file.exists())
     }
@@ -62,7 +64,7 @@ impl Spool {
         blocking(move || Ok(read())).await.ok()?
     }
 
-    /// Returns when the target has taken nothing for a while.
+    /// Waits until the target has accepted no write for `STALL`.
     async fn stalled(&self) {
         let mut since = Instant::now();
         loop {
@@ -75,7 +77,8 @@ impl Spool {
         }
     }
 
-    /// Runs the delivery of a range. If the target stalls meanwhile, the range is spooled until it is delivered.
+    /// Runs `delivery`, which writes `data` (the range of `row` at `offset`) to the target. If the target stalls
+    /// meanwhile, the data is saved on disk until the write succeeds.
     pub(crate) async fn during<T, E>(
         &self,
         (row, offset, data): (&Listed, u64, &Bytes),
@@ -126,7 +129,7 @@ fn write(file: &Path, data: &[u8]) -> io::Result<()> {
     out.write_all(blake3::hash(data).as_bytes())
 }
 
-/// Drops what a job has spooled.
+/// Deletes the downloaded data that a job has saved on disk while its target was stalled.
 pub fn clear_spool(journal: &Journal, job: &str) {
     // The error is ignored, because most jobs have no spool directory.
     let _ = fs::remove_dir_all(directory(journal, job));

@@ -40,7 +40,7 @@ impl Writer {
             && self.spool.leftover(part.row, part.offset, part.length).is_none()
     }
 
-    /// Copies a part, and records it in the journal.
+    /// Copies a part from a bucket into a local file chunk by chunk, and records it in the journal.
     pub(crate) async fn stream_part(&self, part: Part<'_>) -> Result<DonePart, FileError> {
         let slot = self.pass.flow.admit(Load::Part, part.length).await?;
         let ranges = slot.in_ranges(CHUNK, |at, length| self.stream_range(part, part.offset + at, length));
@@ -86,8 +86,8 @@ impl Writer {
         Ok(written)
     }
 
-    /// Returns the chunk at the offset `at`. If the download has broken off, one ordinary read of the `remaining` bytes
-    /// takes its place.
+    /// Returns the next chunk of `download`, which lies at the offset `at`. If the download has broken off, reads all
+    /// `remaining` bytes with an ordinary request, and replaces `download` with the rest.
     async fn next_chunk(
         &self,
         download: &mut Download,

@@ -23,12 +23,13 @@ use crate::records::listing::Listed;
 /// How many files of a pass may have a [`Delta`](super::delta::Delta) at the same time.
 const DELTAS: usize = 16;
 
+/// The state that the concurrent transfers of a pass share.
 pub(crate) struct Writer {
     pub(crate) pass: Arc<Pass>,
-    /// Set while files are written before the plan exists. Cancelling it leaves all further files to the plan.
+    /// Set while files are written during the listing, before the plan exists. Cancelling it leaves all further files
+    /// to the plan.
     pub(super) ahead: Option<CancellationToken>,
-    /// Whether the target had no entry when the pass began. No file need then be looked up in its listing or in the
-    /// plan.
+    /// Whether the target was empty when the pass began. If so, lookups in its listing and in the plan are skipped.
     pub(super) has_empty_target: bool,
     pub(super) recorder: Recorder,
     pub(super) spool: Spool,
@@ -37,12 +38,15 @@ pub(crate) struct Writer {
     /// Whether the target has kept the tags of the first object that was written with tags.
     pub(super) shows_tags: OnceCell<bool>,
     pub(super) cluster: Option<Arc<dyn Cluster>>,
-    /// Set once there has turned out to be enough work for several machines.
+    /// The machines that share the transfers. It is set once the work turns out to be enough for several.
     pub(super) pool: OnceLock<Arc<Pool>>,
 }
 
 impl Writer {
-    /// Runs `work` with a new writer, beside the loop that commits its records and the watch for bottlenecks.
+    /// Runs `work` with a new writer. Meanwhile it commits the writer's records to the journal, and publishes the
+    /// current bottleneck.
+    ///
+    /// `ahead` is set if the files are written during the listing.
     pub(crate) async fn run<T, F: Future<Output = Result<T, TransferError>>>(
         run: &Run,
         pass: &Arc<Pass>,
@@ -82,7 +86,7 @@ impl Writer {
         self.pass.blocking(move |_| call(&writer)).await
     }
 
-    /// The file or link that the target had at a row's path.
+    /// Returns the file or link that the target had at the row's path when the pass began, which the row will replace.
     pub(super) fn replaced_by(&self, row: &Listed) -> Result<Option<Listed>, TransferError> {
         if self.has_empty_target {
             return Ok(None);
@@ -97,7 +101,7 @@ impl Writer {
         self.done_by(work, row, entry, target_tag).await
     }
 
-    /// The counts of a row that is written in full.
+    /// Returns the counts for writing a row in full: its bytes, and one file that is added or changed.
     pub(super) fn work_of_writing(&self, row: &Listed) -> Result<Changes, TransferError> {
         let replaces = self.replaced_by(row)?.is_some() || self.pass.in_previous(&row.path)?.is_some();
         let bytes = row.entry.totals().bytes;
@@ -139,8 +143,8 @@ impl Writer {
         }
         let reported = self.pass.listing.row_of(file.path.as_str())?;
         let loss = reported.filter(|row| row.reason == FileReason::MetadataDropped).map(|row| row.message);
-        // An object's lost attributes show only when it is written, so one that was merely compared keeps its recorded
-        // loss. A folder's losses are found anew by every listing.
+        // Lost attributes of an object are detected only when it is written, so an object that was merely compared
+        // keeps its recorded loss. For a folder, every listing detects them anew.
         let keeps_loss = work.compared > 0 && self.pass.sources.iter().any(|mount| mount.backend.keeps_attributes());
         Ok(Done::Handled(file, Box::new(Outcome { work, loss, keeps_loss })))
     }

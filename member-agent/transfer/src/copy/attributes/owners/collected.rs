@@ -7,11 +7,13 @@ use crate::TransferError;
 use crate::backend::owners::Ownership;
 use crate::records::listing::Listing;
 
+/// Creates the empty table of owners in the listing's database.
 pub(super) fn create(listing: &Listing) -> Result<(), TransferError> {
     let create = "CREATE TABLE owners (path TEXT PRIMARY KEY, uid, gid, mode, mtime, size) WITHOUT ROWID";
     listing.with("record owners", |connection| connection.execute_batch(create))
 }
 
+/// Stores the ownership of each path in one transaction, replacing earlier rows.
 pub(super) fn put(listing: &Listing, rows: &[(RelativePath, Ownership)]) -> Result<(), TransferError> {
     listing.with("record owners", |connection| {
         let transaction = connection.transaction()?;
@@ -23,6 +25,7 @@ pub(super) fn put(listing: &Listing, rows: &[(RelativePath, Ownership)]) -> Resu
     })
 }
 
+/// Returns the ownership that was stored for `path`, if any.
 pub(super) fn get(listing: &Listing, path: &RelativePath) -> Result<Option<Ownership>, TransferError> {
     listing.with("read owners", |connection| {
         let mut select = connection.prepare_cached("SELECT uid, gid, mode, mtime, size FROM owners WHERE path = ?")?;

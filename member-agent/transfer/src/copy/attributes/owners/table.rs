@@ -1,4 +1,5 @@
-//! The object at the top of a copy that has the owners of its entries. Listings leave it out.
+//! The table of owners: one object at the top of a copy in a bucket, which stores the owners of all entries.
+//! Listings leave it out.
 //!
 //! It is compressed with zstd, with a checksum. Each line is a JSON array of a path and its [`Ownership`]. The empty
 //! path is the top directory.
@@ -21,13 +22,15 @@ use crate::backend::{Attributes, if_present, owners_table};
 use crate::copy::state::pass::Pass;
 use crate::records::listing::{Listed, OpenMount, PAGE, Rows};
 
+/// Bytes of the table that one request downloads.
 const READ_STEP: u64 = 4 << 20;
-/// Enough for the longest path in which every character is escaped.
+/// The most bytes that are read as one line of the table. The longest path fits even if every character is escaped.
 const MAX_LINE: u64 = 32 << 10;
 
-/// Returns the ownership of a row, if it has one.
+/// A function that returns the ownership to store for a listed entry, or `None` to leave the entry out.
 type Lookup = fn(&Pass, &Listed) -> Result<Option<Ownership>, TransferError>;
 
+/// Wraps an I/O error of the temporary file that buffers the table.
 fn scratch_failed(source: io::Error) -> TransferError {
     TransferError::Blocks { op: "buffer the owners", file: owners_table().to_string(), source }
 }
@@ -104,7 +107,8 @@ fn encode(pass: &Pass, top: Option<Ownership>, lookup: Lookup) -> Result<(FsFile
     Ok((contents, File { size: hasher.count(), mtime_ns: 0, mode: 0o600, digest }))
 }
 
-/// Writes the target's table and reads it back, unless the target has the same table already.
+/// Uploads the table of owners to the target, and verifies it by reading it back. Does nothing if the target has an
+/// identical table already.
 pub(super) async fn store(pass: &Arc<Pass>, top: Option<Ownership>, lookup: Lookup) -> Result<(), TransferError> {
     let (contents, file) = pass.blocking(move |pass| encode(pass, top, lookup)).await?;
     let path = owners_table();

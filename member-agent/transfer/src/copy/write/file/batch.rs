@@ -19,15 +19,15 @@ use crate::flow::{Load, Slot, Step};
 use crate::records::journal::DoneFile;
 use crate::records::listing::Listed;
 
-/// The largest file in a batch. No part size is smaller, so such a file always has one part.
+/// The largest file in a batch, in bytes. No part size is smaller, so such a file always has one part.
 const LARGEST_FILE: u64 = 64 << 10;
 const FEWEST_FILES: usize = 4;
 const MOST_FILES: usize = 16;
-/// A slow batch records what it has copied after this time.
+/// A batch that has run this long pauses to record its finished files in the journal.
 const RECORD_AFTER: Duration = Duration::from_millis(50);
 
-/// Divides files into batches and single files. Batches are formed only if there are enough files to keep every stream
-/// busy.
+/// Divides files into groups that are each copied by one task: batches of small new local files, and single files.
+/// Batches are formed only if there are enough files to keep every stream busy.
 pub(super) async fn divide(writer: &Arc<Writer>, files: Vec<Listed>) -> Result<Vec<Vec<Listed>>, TransferError> {
     let length = (files.len() / writer.open_files()).min(MOST_FILES);
     if length < FEWEST_FILES || !writer.pass.flow.is_local() || writer.pass.job.mode == Mode::Check {
@@ -51,7 +51,8 @@ pub(super) async fn divide(writer: &Arc<Writer>, files: Vec<Listed>) -> Result<V
     writer.blocking(divide).await
 }
 
-/// Copies a group from [`divide`]. Returns the files that are to be copied on their own.
+/// Copies a batch from [`divide`], one file after another on one thread. Returns the files that must be copied
+/// individually instead: those that failed, or the only file of a group of one.
 pub(super) async fn copy(writer: &Arc<Writer>, group: Vec<Listed>) -> Result<Vec<Listed>, TransferError> {
     if group.len() == 1 {
         return Ok(group);
@@ -61,6 +62,7 @@ pub(super) async fn copy(writer: &Arc<Writer>, group: Vec<Listed>) -> Result<Vec
     while rows.len() > 0 {
         let slot = writer.pass.flow.admit(Load::File, LARGEST_FILE).await?;
         let on_thread = writer.clone();
+        // The future takes `rows` and `to_copy_alone` to the other thread, and hands them back.
         let series = Box::pin(async move {
             let began = Instant::now();
             let mut copied = Vec::new();
@@ -103,7 +105,7 @@ async fn copy_file(writer: &Writer, row: &Listed, slot: &Slot) -> Result<Option<
         Ok(Some(DoneFile { path, entry: Entry::File(file), source_tag, target_tag: written.tag }))
     };
     match slot.run(Step::Target, write).await {
-        // The target may refuse to read just this file.
+        // The target may refuse the read-back of just this file, so copy it individually, which reports that.
         Err(error) if error.refuses_file() || matches!(error, TransferError::Denied { .. }) => Ok(None),
         result => result,
     }
