@@ -10,7 +10,7 @@ pub(crate) const NAMED_PATHS: usize = 100;
 /// An error of this crate.
 #[derive(Debug, thiserror::Error)]
 pub enum TransferError {
-    /// The scheme of a location is not one that is known.
+    /// A location's URI has an unknown scheme.
     #[error("open location: scheme {scheme:?} is not supported; supported are {supported}")]
     UnsupportedScheme {
         /// The scheme.
@@ -213,6 +213,7 @@ pub enum TransferError {
         "read {backend}: {path:?} is damaged in this copy, or was changed or removed before it could be set aside; only another \
          copy or a backup has it, and `fluvial verify --repair` looks for one"
     )]
+    /// A file of a kept version is neither in the copy nor among the files that were saved for its earlier versions.
     NotKept {
         /// The version and its copy.
         backend: String,
@@ -239,7 +240,7 @@ pub enum TransferError {
         /// Some of the paths that have another size, time, mode or kind.
         different: Vec<RelativePath>,
     },
-    /// The roots differ although every path was equal.
+    /// The target's manifest root differs from the expected one, although no single path was found to differ.
     #[error("verify {backend}: manifest root {found}, expected {expected}")]
     RootMismatch {
         /// The target.
@@ -263,7 +264,7 @@ pub enum TransferError {
         /// The parameter that differs.
         what: &'static str,
     },
-    /// A parameter that cannot be used.
+    /// A parameter of the job is invalid, or does not suit its source or target.
     #[error("copy: {what}")]
     BadJob {
         /// The problem and the expected value.
@@ -315,13 +316,13 @@ pub enum TransferError {
     /// The target has files in common with a source, a repository or another copy.
     #[error("{message}")]
     Overlap {
-        /// The place, whose it is, and what to do.
+        /// Names the location and its owner, and says what the user can do.
         message: String,
     },
-    /// The target's claim is somebody else's, or ahead of the hub.
+    /// The target's claim (its record of ownership) belongs to somebody else, or is newer than the hub's.
     #[error("{message}")]
     NotOwner {
-        /// The place, whose it is, and what to do.
+        /// Names the location and its owner, and says what the user can do.
         message: String,
     },
     /// The manifest could not be built.
@@ -337,11 +338,12 @@ fn subject(path: &str) -> String {
     if path.is_empty() { "it".to_owned() } else { format!("{path:?}") }
 }
 
+/// Formats `text` as a suffix in parentheses, or as nothing if it is empty.
 fn in_brackets(text: &str) -> String {
     if text.is_empty() { String::new() } else { format!(" ({text})") }
 }
 
-/// The first few paths of a list.
+/// Quotes the first five paths for a message, and says how many more there are.
 fn first_paths(paths: &[RelativePath]) -> String {
     let first: Vec<_> = paths.iter().take(5).map(|path| format!("{:?}", path.as_str())).collect();
     let more = paths.len().saturating_sub(first.len());
@@ -380,8 +382,8 @@ impl TransferError {
         matches!(self, Self::Server { status, code, .. } if *status == 429 || code == "SlowDown")
     }
 
-    /// Whether the server rejected an acknowledged part. It may still be processing the same part from an abandoned
-    /// run.
+    /// Whether the server no longer has a multipart upload, or rejects a part that it had acknowledged. The latter can
+    /// happen if a request of an abandoned run overwrites the part.
     pub(crate) fn lost_part(&self) -> bool {
         matches!(self, Self::Server { code, .. } if code == "InvalidPart" || code == "NoSuchUpload")
     }

@@ -38,13 +38,14 @@ const MEMORY_UNIT: u64 = 64 << 10;
 const CONNECTION_MEMORY: u64 = 128 << 10;
 /// How many whole files are in flight for each stream. Small files wait for round trips and syncs, not for bandwidth.
 const FILES_PER_STREAM: usize = 4;
-/// Transfers of at least this size start at intervals. If they started together, they would share the connection
-/// equally, end together, and leave it idle until the next requests arrive.
+/// Transfers of at least this many bytes get staggered starts. If they started together, they would share the
+/// connection equally, end together, and leave it idle until the next requests arrive.
 const SPACED_FROM: u64 = 256 << 10;
 /// The longest interval between the starts of two spaced transfers. The interval is derived from the previous round's
 /// transfer times, so without this cap one stalled round would slow down the next.
 const MAX_SPACING: Duration = Duration::from_millis(50);
-/// Parts are at most this many times as large as the job's, which bounds what a failed request wastes.
+/// Under throttling, parts grow to at most this multiple of the job's part size, which bounds what a failed request
+/// wastes.
 const MAX_PART_GROWTH: u64 = 8;
 /// How often the bottleneck is determined.
 const PERIOD: Duration = Duration::from_secs(1);
@@ -60,7 +61,7 @@ pub(crate) struct Limits {
     pub(crate) part_size: u64,
 }
 
-/// The kind of a source or target. For several sources, the kind that comes last in this enum counts.
+/// The kind of backend at one end of a copy. With several sources, flow control uses the kind that comes last here.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum End {
     Local,
@@ -72,6 +73,7 @@ pub(crate) enum End {
 }
 
 impl End {
+    /// Classifies a backend for flow control.
     pub(crate) fn of(backend: &dyn Reader) -> Self {
         match backend.capabilities() {
             _ if backend.as_relay().is_some() => Self::Relay,
@@ -82,7 +84,7 @@ impl End {
     }
 }
 
-/// One file's right to start its parts.
+/// A lock that a large file holds while it starts its parts, so that large files are sent one after another.
 pub(crate) type Turn = OwnedMutexGuard<()>;
 
 /// What a transfer carries.
@@ -99,13 +101,14 @@ struct State {
     accounts: Accounts,
 }
 
-/// The queue in front of a window.
+/// The queue of transfers that wait for room in a window.
 struct Gate {
     /// When the next spaced transfer may start. The transfer at the head of the queue holds this lock.
     next_start: tokio::sync::Mutex<Instant>,
     ended: Notify,
 }
 
+/// Limits the concurrency and memory of one copy, and measures where its time goes.
 pub(crate) struct Flow {
     state: Mutex<State>,
     /// The queues, indexed by [`Load`].
@@ -118,20 +121,23 @@ pub(crate) struct Flow {
     pub(crate) adapts: bool,
     /// The source and the target.
     ends: [End; 2],
-    /// The most parts that are ever in flight, or on a disk and waiting for their common sync.
+    /// The most parts that may be in progress at once. For a local target, this includes written parts that wait for a
+    /// shared sync.
     pub(crate) most_parts: usize,
 }
 
 impl Flow {
-    /// Creates the flow control of one copy. Its windows adapt only if `limits` allow that, one end is a store or a
-    /// relay, and neither is a file server.
+    /// Creates the flow control of one copy. Its concurrency adapts only if `limits` allow that, one end is a store or
+    /// a relay, and neither is a file server.
     pub(crate) fn new(limits: Limits, source: End, target: End) -> Arc<Self> {
         let Limits { streams, part_size, .. } = limits;
         let most_streams =
             if matches!(source.max(target), End::Store | End::Relay) { limits.most_streams } else { None };
+        // The memory holds at least one part, and at most one part for each stream.
         let memory = limits.memory.clamp(part_size, most_streams.unwrap_or(streams) as u64 * part_size);
         let memory_units = memory.div_ceil(MEMORY_UNIT) as u32;
         let parts = (memory / part_size) as u32;
+        // One concurrency window is for whole files, and one for parts.
         let mut windows = [FILES_PER_STREAM, 1]
             .map(|per_stream| Window::new(streams * per_stream, most_streams.map(|most| most * per_stream)));
         if source == End::Relay {
@@ -150,6 +156,7 @@ impl Flow {
             part_size,
             adapts: most_streams.is_some(),
             ends: [source, target],
+            // An adaptive copy to a local target allows twice as many, because written parts wait for a shared sync.
             most_parts: streams.max(parts as usize)
                 * if most_streams.is_some() && target == End::Local { 2 } else { 1 },
         })
@@ -159,8 +166,8 @@ impl Flow {
         self.state.locked()
     }
 
-    /// Sets the initial window from the mean file size and the round trip that the listings have shown. A copy of small
-    /// files might otherwise end before its window has grown.
+    /// Raises the initial concurrency if the files are small and the listings have shown a long round trip. Such a copy
+    /// might otherwise end before its concurrency has grown.
     pub(crate) fn prepare(&self, mean_bytes: u64) {
         let mut state = self.state();
         let round_trip = state.accounts.round_trip();
@@ -184,18 +191,22 @@ impl Flow {
         self.large_files.acquire().await.ok()
     }
 
-    /// Waits for a large file's turn to start its parts. Large files are sent one after another, so that each is
-    /// completed and read back while the next keeps the connection busy.
+    /// Waits for a large file's turn to start its parts, or returns `None` immediately if the concurrency is fixed.
+    ///
+    /// Large files are sent one after another, so that each is completed and read back while the next keeps the
+    /// connection busy.
     pub(crate) async fn turn(&self) -> Option<Turn> {
         if self.adapts { Some(self.turn.clone().lock_owned().await) } else { None }
     }
 
-    /// How many files to work on, including those that wait for a slot or for the journal.
+    /// Returns how many files may be in progress. An adaptive copy allows twice its concurrency limit, because some
+    /// files only wait for a slot or for the journal.
     pub(crate) fn open_files(&self) -> usize {
         self.state().windows[Load::File as usize].limit() * if self.adapts { 2 } else { 1 }
     }
 
-    /// How many finished transfers of files may wait for a common commit without holding up the others.
+    /// Returns how many finished files may wait to share one journal commit: half of those in flight, so the others
+    /// keep running. It is 0 for a remote copy with fixed concurrency.
     pub(crate) fn files_per_commit(&self) -> usize {
         if self.adapts || self.is_local() { self.state().windows[Load::File as usize].in_flight() / 2 } else { 0 }
     }
@@ -236,7 +247,8 @@ impl Flow {
         Ok(Slot { flow: self.clone(), load, bytes, ticket, began, is_disturbed, _memory: memory })
     }
 
-    /// Admits and runs a call that moves no data through this machine.
+    /// Runs a call that moves no data through this machine, such as a lookup, within the concurrency limit for files.
+    /// Its time counts towards `end`.
     pub(crate) async fn request<T>(
         self: &Arc<Self>,
         end: Step,
@@ -253,7 +265,8 @@ impl Flow {
         state.windows[load as usize].spacing().unwrap_or(first).min(MAX_SPACING)
     }
 
-    /// Runs a call that is not a transfer, and learns from it the round trip to the source or the target.
+    /// Runs a call that is not a transfer, and uses its response times to estimate the round trip to `end`, the source
+    /// or the target.
     pub(crate) fn observe<F: Future>(self: &Arc<Self>, end: Step, call: F) -> impl Future<Output = F::Output> + use<F> {
         let flow = self.clone();
         signals::listen(move |signal| flow.note(end, signal), call)
@@ -281,7 +294,7 @@ impl Flow {
         }
     }
 
-    /// Counts the time of a call towards a step.
+    /// Runs `call`, and adds its duration to the total for `step`, from which the bottleneck is determined.
     pub(crate) async fn time<T>(&self, step: Step, call: impl Future<Output = T>) -> T {
         let began = Instant::now();
         let result = call.await;
@@ -318,7 +331,8 @@ fn processor_seconds() -> f64 {
     microseconds as f64 / 1e6
 }
 
-/// A transfer's place in its window, and its memory.
+/// Permission for one transfer to run, with its reserved memory. Dropping it ends the transfer and records its
+/// duration.
 pub(crate) struct Slot {
     flow: Arc<Flow>,
     load: Load,
@@ -331,12 +345,12 @@ pub(crate) struct Slot {
 }
 
 impl Slot {
-    /// Runs one step of the transfer.
+    /// Runs one step of the transfer, such as its read or write. Records its duration, and any throttling or failure.
     pub(crate) async fn run<T, E>(&self, step: Step, call: impl Future<Output = Result<T, E>>) -> Result<T, E> {
         self.flow.time(step, self.listen(step, Box::pin(call))).await
     }
 
-    /// Runs a call, and reports its failures and throttled requests to the window.
+    /// Runs a call, and reports its failed and throttled requests to the concurrency window, which may then shrink.
     async fn listen<T, E>(&self, step: Step, call: impl Future<Output = Result<T, E>>) -> Result<T, E> {
         let flow = self.flow.clone();
         let load = self.load;
@@ -354,7 +368,8 @@ impl Slot {
         result
     }
 
-    /// Reads a part from the source in [`ranges`]. `read` takes an offset in the part and a length.
+    /// Reads a part from the source, possibly as several concurrent [`ranges`], and joins them. `read` takes an offset
+    /// in the part and a length.
     pub(crate) async fn read_part<E, F>(&self, read: impl Fn(u64, u64) -> F) -> Result<Bytes, E>
     where
         F: Future<Output = Result<Bytes, E>>,

@@ -26,7 +26,8 @@ use crate::records::description::{Fetch, Update};
 use crate::records::journal::Journal;
 use crate::{BlockStore, TransferError};
 
-/// Checks that a target overlaps no other place and belongs to this work, before the work may change it.
+/// Checks that a target belongs to this work and overlaps no other source, repository or copy, before the work may
+/// change it.
 #[derive(Clone)]
 pub struct Gate {
     target: Location,
@@ -36,41 +37,46 @@ pub struct Gate {
     records: Option<Records>,
 }
 
-/// The proof that a place may be changed.
+/// Proof that the [`Gate`] has checked a target, so that its files may be replaced or removed.
 pub struct Permit {
     gate: Gate,
 }
 
 impl Gate {
-    /// The gate of a place that has no nearby places and no claim.
+    /// Creates a gate for `target` that checks nothing yet. `beside` and `claimed` add the checks.
     pub const fn new(target: Location) -> Self {
         Self { target, nearby_places: Vec::new(), advice: String::new(), records: None }
     }
 
-    /// Makes the gate refuse a target that overlaps one of these places. `advice` is appended to that error.
+    /// Makes the gate refuse a target that overlaps one of `nearby_places`: other sources, repositories or copies.
+    /// `advice` is appended to that error.
     #[must_use]
     pub fn beside(self, nearby_places: Vec<NearbyPlace>, advice: &str) -> Self {
         Self { nearby_places, advice: advice.to_owned(), ..self }
     }
 
-    /// Makes the gate check the target's claim. The target is a copy in the Storage at the URI `storage`.
+    /// Makes the gate check the target's claim (its record of ownership) against the hub's `token`. The target is a
+    /// copy in the Storage at the URI `storage`.
     #[must_use]
     pub fn claimed(self, storage: &str, token: Token, journal: Journal) -> Self {
         let storage = Location { uri: storage.to_owned(), ..self.target.clone() };
         Self { records: Some(Records { storage, token, journal }), ..self }
     }
 
-    /// The claim's records, if the work is a sync between locations.
+    /// Returns access to the target's ownership records if the work is a sync between locations (folders or URIs), and
+    /// `None` for other work.
     pub(crate) fn of_location(&self) -> Option<&Records> {
         self.records.as_ref().filter(|records| records.token.location.is_some())
     }
 
-    /// Checks the place, and records the claim if the work is about to write.
+    /// Checks that the target overlaps nothing nearby and belongs to this work, and returns the permit to change it. If
+    /// `intent` is to write, the claim of ownership is recorded too.
     ///
     /// # Errors
-    /// [`TransferError::Overlap`] and [`TransferError::NotOwner`], after which nothing has changed; or if the store
-    /// fails.
+    /// Fails with [`TransferError::Overlap`] or [`TransferError::NotOwner`] before anything has changed. Also fails if
+    /// the store does.
     pub async fn open(&self, intent: Intent) -> Result<Permit, TransferError> {
+        // A pass with nothing to change skips the checks that need requests, unless the token demands them.
         let always = self.records.as_ref().is_some_and(|records| records.token.always);
         let is_idle = intent == Intent::Nothing && !always;
         let overlapping = match self.target.place() {
@@ -138,7 +144,8 @@ impl Gate {
         }
     }
 
-    /// Writes an entry of the copy's description, unless the claim disagrees. No file of the copy changes.
+    /// Writes `update` to the copy's description in its Storage, unless the stored claim of ownership disagrees with
+    /// the hub's. Returns how the claims compare. No file of the copy changes.
     pub async fn describe(
         &self,
         update: &Update,
@@ -153,7 +160,7 @@ impl Gate {
 }
 
 impl Permit {
-    /// The place that may be changed.
+    /// The location that this permit allows to be changed.
     pub const fn target(&self) -> &Location {
         &self.gate.target
     }
@@ -164,7 +171,8 @@ impl Permit {
         Self { gate: Gate::new(Location { uri: uri.to_owned(), ..self.gate.target.clone() }) }
     }
 
-    /// Removes the description and the claim of a copy that has been removed.
+    /// Gives up ownership of a copy whose files have been removed, by deleting its description and its claim from the
+    /// Storage.
     ///
     /// # Errors
     /// If the store fails; the call can be repeated.

@@ -24,10 +24,10 @@ use crate::access::location::Location;
 
 /// Permission bits of every file.
 const MODE: u32 = 0o644;
-/// Redirects that are followed.
+/// The most redirects that one request follows.
 const MAX_REDIRECTS: usize = 3;
 
-/// A directory of a store.
+/// A directory in HDFS, which is read through the REST API of its name nodes.
 pub(crate) struct WebHdfs {
     dal: Dal,
     /// One operator for each name node. `active` is the index of the one that is used.
@@ -39,8 +39,9 @@ pub(crate) struct WebHdfs {
 }
 
 impl WebHdfs {
-    /// A directory of HDFS, by the REST API of its name node: `webhdfs://HOST:PORT/DIR`. Options are OpenDAL's:
-    /// `endpoint` (for TLS: `https://HOST:PORT`; several name nodes separated by commas),
+    /// Opens the HDFS directory `webhdfs://HOST:PORT/DIR`. `rest` is the part of that URI after the scheme.
+    ///
+    /// The options are OpenDAL's: `endpoint` (for TLS: `https://HOST:PORT`; several name nodes separated by commas),
     /// `user_name` and, among the secrets, `delegation`.
     pub(crate) fn new(location: &Location, rest: &str) -> Result<Self, TransferError> {
         let bad = |why: String| TransferError::BadLocation { uri: location.redacted(), why };
@@ -81,7 +82,8 @@ impl WebHdfs {
         self.dal.key(&self.prefix, path)
     }
 
-    /// Does a request with retries; after a name node that is down or on standby, the next one is asked.
+    /// Runs `call` on the active name node, with retries and a timeout of `limit` for each attempt. If that node is
+    /// down or on standby, the next attempt uses the next node.
     async fn request<'a, T, F>(
         &'a self,
         op: &'static str,
@@ -143,7 +145,7 @@ impl WebHdfs {
     }
 }
 
-/// The version of a file.
+/// Returns a file's version token: its ETag, or else its mtime, followed by its size.
 fn tag_of(metadata: &Metadata) -> Tag {
     let size = metadata.content_length();
     match metadata.etag() {
@@ -157,6 +159,7 @@ fn size_of(tag: &Tag) -> Option<u64> {
     tag.0.rsplit_once(' ')?.1.parse().ok()
 }
 
+/// Converts OpenDAL's metadata of a file or directory into an entry of a listing.
 fn to_found(path: RelativePath, metadata: &Metadata) -> Found {
     if metadata.is_dir() {
         return Found { path, entry: Entry::DIRECTORY, tag: Tag(String::new()) };
@@ -219,7 +222,7 @@ impl Source for WebHdfs {
                 })
                 .await;
             match data {
-                // The file has shrunk.
+                // A read past the end of a file that has shrunk is refused. Report that as a change of the file.
                 Err(TransferError::Denied { .. } | TransferError::Server { status: 400, .. })
                     if self.stat(path).await?.tag != tag =>
                 {

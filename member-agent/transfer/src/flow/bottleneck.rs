@@ -6,9 +6,10 @@ use fluvial_base::transfer::Bottleneck;
 
 /// If the agent uses more than this share of its processors, they are the bottleneck.
 const BUSY: f64 = 0.8;
-/// If a store has answered this quickly, it is not far away.
+/// A store that answers within this time counts as nearby, so slow small transfers are blamed on it, not on the
+/// network.
 const NEAR: Duration = Duration::from_millis(15);
-/// From this size on, a transfer's time is spent on its bytes rather than on the overhead of its request.
+/// From this many bytes on, a transfer's time is spent on its data rather than on the overhead of its request.
 const LARGE: u64 = 1 << 20;
 
 /// What a transfer is waiting for.
@@ -17,16 +18,17 @@ pub(crate) enum Step {
     Source,
     Target,
     Hash,
-    /// The journal, and the sync of a local target before it.
+    /// Syncing a local target, and then committing to the journal.
     Record,
 }
 
-/// What is known of one [`Step`].
+/// The statistics of one [`Step`] over recent transfers.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Account {
     pub(super) is_local: bool,
     pub(super) quickest_answer: Option<Duration>,
     pub(super) time: Duration,
+    /// The number of throttled or failed requests. It is fractional because it decays over time.
     pub(super) throttled: f64,
 }
 
@@ -34,7 +36,7 @@ pub(super) struct Account {
 #[derive(Debug, Default)]
 pub(super) struct Accounts {
     steps: [Account; 4],
-    /// The part of the source's time that was spent waiting for a Link.
+    /// The part of the source's time that was spent waiting for a Link's bandwidth limit.
     pub(super) limited: Duration,
     pub(super) transfers: f64,
     pub(super) bytes: f64,
@@ -50,7 +52,7 @@ impl Accounts {
         self.steps.iter().filter_map(|step| step.quickest_answer).sum()
     }
 
-    /// Halves the weight of everything so far.
+    /// Halves all sums, so that recent transfers weigh more than earlier ones.
     pub(super) fn age(&mut self) {
         for account in &mut self.steps {
             account.time /= 2;
@@ -73,6 +75,8 @@ impl Accounts {
         if load > BUSY {
             return Some(Bottleneck::Processor);
         }
+        // Blame the time at each end on its disk if it is local, on the store if it is nearby and the transfers are
+        // small, and otherwise on the network.
         let are_small = self.bytes < self.transfers * LARGE as f64;
         let [at_source, at_target] = ends.map(|(end, store)| match end.quickest_answer {
             _ if end.is_local => Bottleneck::Disk,

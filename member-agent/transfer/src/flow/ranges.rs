@@ -13,9 +13,9 @@ const SLOW: Duration = Duration::from_millis(600);
 /// More ranges are not tried before a copy has run this long. Such a trial takes three rounds of reads, and a shorter
 /// copy would end before it gained anything.
 const FIRST_TRIAL: Duration = Duration::from_secs(10);
-/// Doubling the number of ranges is kept only if it reduces the time of a read to this share.
+/// A doubled number of ranges is kept only if a read then takes at most this fraction of its former time.
 const PAYS: f64 = 0.75;
-/// Rounds between a trial that failed and the next.
+/// How many rounds of reads pass after a failed trial of more ranges before the next trial.
 const REST: u32 = 32;
 
 #[derive(Debug)]
@@ -24,7 +24,7 @@ pub(super) struct Ranges {
     /// How many reads make up a round.
     samples: u32,
     times: Vec<Duration>,
-    /// During a trial, the mean time with half as many ranges.
+    /// While more ranges are on trial, the mean read time before the trial.
     to_beat: Option<Duration>,
     /// How many more rounds pass before the next one is evaluated.
     resting: u32,
@@ -38,11 +38,13 @@ impl Ranges {
         Self { count: 1, samples: parts, times: Vec::new(), to_beat: None, resting: 0, age: Duration::ZERO }
     }
 
+    /// The number of range requests into which a part is currently split.
     pub(super) fn count(&self) -> u64 {
         self.count
     }
 
-    /// Returns to one range per part. Called when a store or a Link limits the rate, so that more requests cannot help.
+    /// Returns to one range per part. Called when a store throttles or a bandwidth limit applies, because more requests
+    /// cannot help then.
     pub(super) fn back_off(&mut self) {
         *self = Self { resting: REST, ..Self::new(self.samples) };
     }

@@ -17,20 +17,21 @@ const RAMP: f64 = 4.0;
 /// further transfer needs a new connection, and a copy of small files would end before an oversized window could shrink
 /// again.
 const CAREFUL_GAIN: f64 = 1.5;
-/// Transfers that take this many times their unloaded time have queued.
+/// A transfer that takes this many times as long as on an idle network is assumed to have queued.
 const QUEUED: f64 = 1.25;
 /// A mean transfer time of this length ends the window's fast growth. No round trip takes this long, so such transfers
 /// are queueing even if no faster round has been seen.
 const SLOW: Duration = Duration::from_secs(2);
-/// Stores refuse a few requests at any load. Up to this share is ignored.
+/// The share of refused requests that is ignored, because stores refuse a few at any load.
 const TOLERATED: f64 = 0.05;
-/// The window's growth in the first round after a store has throttled. It is twice as much in the second round, and so
-/// on.
+/// After throttling, the ceiling on the window grows by this fraction in the first round, by twice as much in the
+/// second, and so on.
 const RECOVERY: f64 = 1.0 / 128.0;
 const SMALLEST: f64 = 2.0;
 /// The fewest transfers from which a round is evaluated.
 const SAMPLES: usize = 8;
 
+/// Identifies a running transfer when its refusal or end is reported.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Ticket {
     /// The round in which the transfer began.
@@ -53,9 +54,9 @@ struct Round {
 pub(super) struct Window {
     limit: f64,
     initial: f64,
-    /// `None` for a fixed window.
+    /// The upper bound of `limit`, or `None` if the window is fixed.
     largest: Option<f64>,
-    /// The concurrency that a store which has throttled is expected to accept.
+    /// An upper bound on `limit` that is set when the store refuses requests, and then slowly rises again.
     ceiling: f64,
     recovery: f64,
     is_ramping: bool,
@@ -73,6 +74,8 @@ pub(super) struct Window {
 }
 
 impl Window {
+    /// Creates a window that allows `initial` concurrent transfers. It adapts up to `largest`, or stays fixed if that
+    /// is `None`.
     pub(super) fn new(initial: usize, largest: Option<usize>) -> Self {
         Self {
             limit: initial as f64,
@@ -92,7 +95,8 @@ impl Window {
         }
     }
 
-    /// Starts with the window that the first round would lead to, because the round trip is already known.
+    /// Skips the first round of growth, because `round_trip` is already known, and makes further growth slower. Does
+    /// nothing for a fixed window.
     pub(super) fn head_start(&mut self, round_trip: Duration) {
         if let Some(largest) = self.largest {
             self.limit = largest.min(self.initial * RAMP);
@@ -103,6 +107,7 @@ impl Window {
         }
     }
 
+    /// Raises the limit to its upper bound. Does nothing for a fixed window.
     pub(super) fn open_fully(&mut self) {
         self.limit = self.largest.unwrap_or(self.limit);
     }
@@ -124,7 +129,8 @@ impl Window {
         self.in_flight < self.limit()
     }
 
-    /// The time between two starts that still allows the fastest growth.
+    /// Returns the interval between the starts of two transfers that is just short enough for the window's fastest
+    /// growth. It is `None` until a round has been timed.
     pub(super) fn spacing(&self) -> Option<Duration> {
         self.spacing
     }
@@ -192,6 +198,7 @@ impl Window {
         self.unloaded = if self.limit <= self.initial { mean } else { self.unloaded.min(mean) };
         let slowdown = mean.div_duration_f64(self.unloaded);
         self.is_ramping &= slowdown < QUEUED && mean < SLOW;
+        // Grow quickly until transfers queue. After that, aim at `headroom` times what the network carries.
         let aim = used * if self.is_ramping { self.ramp } else { self.headroom / slowdown };
         // Do not shrink the window merely because it was not used up.
         let aim = if slowdown < self.headroom { aim.max(self.limit) } else { aim };

@@ -24,24 +24,24 @@ use crate::{BlockStore, TransferError};
 
 pub(crate) const CLAIMS: &str = "claims";
 pub(crate) const FILE: &str = "claim.json";
-/// The largest claim that is read. It is enough for a few thousand tags.
+/// The most bytes of a claim file that are read. That is enough for a few thousand tags.
 const MAX_BYTES: u64 = 1 << 20;
-/// How many claims above and below its path a new copy reads.
+/// The most claims at paths above or below its own that a new copy checks for conflicts.
 const MAX_NESTED: usize = 32;
-/// How often a claim is read again because somebody has written it meanwhile.
+/// How often writing a claim is attempted if somebody else keeps changing it in between.
 const ATTEMPTS: usize = 3;
 /// The error text for a folder that once held copies and now has no files.
 pub(crate) const UNMOUNTED: &str =
     "it is empty or gone; mount its volume, or if that is lost, sync a dataset to it with --take-over";
 
-/// How a claim compares with what the hub knows.
+/// How a copy's stored claim (its record of ownership) compares with what the hub knows.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Comparison {
     Agrees,
     /// The Storage has neither a claim nor any file of the copy.
     Missing,
-    /// The Storage is out of date. Either its claim is the copy's own but lacks a pass that the hub knows of, or an
-    /// entry was to be appended to a description whose earlier entries are gone.
+    /// The Storage is out of date: its claim lacks a pass that the hub knows of, or the earlier entries of the copy's
+    /// description are gone.
     Behind,
     Conflicts {
         message: String,
@@ -50,7 +50,8 @@ pub enum Comparison {
     },
 }
 
-/// Where the claim of one copy is recorded, and the token to compare it with.
+/// Gives access to one copy's claim (its record of ownership) in the Storage and in the journal. `token` is what the
+/// hub says that the claim should be.
 #[derive(Clone)]
 pub(crate) struct Records {
     pub(crate) storage: Location,
@@ -73,15 +74,15 @@ impl Stored {
     }
 }
 
-/// The claims that concern a copy.
+/// All claims that were found for a copy's path and for the paths around it.
 struct Seen {
     stored: Stored,
     /// The claim from the Storage first, followed by the claims from the journal and those of nested paths.
     claims: Vec<Claim>,
 }
 
-/// Whether an error means that the Storage's rules or state prevent storing a claim. The journal then has the only
-/// record of it.
+/// Whether an error means that the Storage permanently refuses claim files, for example because it is read-only or
+/// full. The journal then has the only record of the claim.
 fn is_unavailable(error: &TransferError) -> bool {
     use TransferError::{Denied, NoSpace, ReadOnly, Refused, Server};
     let is_refusal = matches!(error, Denied { .. } | Refused { .. } | ReadOnly { .. } | NoSpace { .. } | Server { .. });
@@ -108,14 +109,16 @@ pub(crate) fn journal_key(location: &Location) -> String {
     }
 }
 
+/// Whether a location has at least one file. The listing stops early.
 async fn has_files(location: &Location) -> Result<bool, TransferError> {
     let mut has_files = false;
-    // The callback ends the listing at the second file.
+    // The first call sets the flag. The second returns `false`, which ends the listing.
     for_each_file(location, |_| !std::mem::replace(&mut has_files, true)).await?;
     Ok(has_files)
 }
 
-/// The claim of the copy at a path of a Storage, if it has a valid one.
+/// Reads the claim (record of ownership) of the copy at `path` in a Storage. Returns `None` if it is missing or cannot
+/// be parsed.
 pub(crate) async fn read(storage: &Location, path: &str) -> Result<Option<Claim>, TransferError> {
     let Some(file) = Records::file_of(path) else { return Ok(None) };
     match storage.open_in_place()?.fetch(&file, MAX_BYTES).await {
@@ -142,10 +145,12 @@ impl Records {
         self.storage.open_in_place()
     }
 
+    /// Builds the error which says that the claim `found` prevents this work from changing `target`.
     fn refusal(&self, target: &Location, conflict: Conflict, found: &Claim) -> TransferError {
         TransferError::NotOwner { message: self.token.describe(conflict, found, &target.redacted()) }
     }
 
+    /// Returns the first of `claims` that conflicts with the hub's token, and the kind of conflict.
     fn first_conflict<'a>(&self, claims: &'a [Claim]) -> Option<(Conflict, &'a Claim)> {
         claims.iter().find_map(|found| Some((self.token.conflict(found)?, found)))
     }
@@ -170,7 +175,8 @@ impl Records {
         }
     }
 
-    /// The paths of the claims above and below the copy's.
+    /// Returns up to `MAX_NESTED` paths that have a claim and lie above or below this copy's path. If the Storage
+    /// refuses the listing, returns those found so far.
     async fn nested_paths(&self) -> Result<Vec<String>, TransferError> {
         let own = &self.token.claim.path;
         let top = own.split('/').next().unwrap_or_default();
@@ -193,13 +199,13 @@ impl Records {
         }
     }
 
-    /// Collects the claims that concern the copy: the stored one, those in the journal and, unless the copy is known to
-    /// be this work's own, those of nested paths.
+    /// Collects the claims of ownership that may conflict with this work, from the Storage and from the journal. Claims
+    /// above and below its path are included unless the work already owns the copy.
     async fn gather(&self, target: &Location) -> Result<Seen, TransferError> {
         let stored = self.read(&self.token.claim.path).await?;
         let mut claims = Vec::from_iter(stored.claim().cloned());
-        // The journal's record of another owner's claim counts only if this Storage cannot show whether that claim was
-        // released.
+        // Ignore the journal's record of another owner's claim if that claim was kept in this Storage. The Storage
+        // shows whether it still exists.
         let directory = if matches!(stored, Stored::Unavailable) { None } else { self.directory() };
         let mut remembered = Vec::new();
         let mut others = Vec::new();
@@ -210,6 +216,7 @@ impl Records {
                 others.push(claim);
             }
         }
+        // Whether this work has claimed the copy before.
         let is_established = match &stored {
             Stored::Unavailable => !remembered.is_empty(),
             _ => claims.iter().any(|claim| self.token.is_own(claim)),
@@ -238,7 +245,11 @@ impl Records {
         }
     }
 
-    /// Fails if the copy belongs to other work. Otherwise records the token's claim, if the work is going to write.
+    /// Checks that this work may change the copy, and writes its claim of ownership unless it only plans or reads.
+    /// Starts again if somebody changes the stored claim meanwhile.
+    ///
+    /// Fails if the copy belongs to other work, or its folder seems to be unmounted. For `Intent::Create`, the claim is
+    /// written without any check.
     pub(super) async fn acquire(&self, target: &Location, intent: Intent) -> Result<(), TransferError> {
         if intent == Intent::Create {
             return self.write(target, &Seen { stored: Stored::Unavailable, claims: Vec::new() }, true).await;
@@ -298,9 +309,13 @@ impl Records {
         })
     }
 
-    /// Writes the token's claim. Fails with [`TransferError::Changed`] if the store detects that the stored claim has
-    /// changed since it was read.
+    /// Writes this work's claim to the Storage and the journal. `changes_files` says that the work will change the
+    /// copy, which the claim then records.
+    ///
+    /// Fails with [`TransferError::Changed`] if the store detects that the stored claim has changed since it was
+    /// `seen`.
     async fn write(&self, target: &Location, seen: &Seen, changes_files: bool) -> Result<(), TransferError> {
+        // Build the claim. Unless files change now, it keeps the latest change that any earlier claim records.
         let own_claims = seen.claims.iter().filter(|found| self.token.is_own(found));
         let claim = &self.token.claim;
         let last_change = own_claims.map(|found| found.changed_at).fold(claim.changed_at, u64::max);
@@ -316,6 +331,8 @@ impl Records {
         let json =
             serde_json::to_vec_pretty(&claim).map_err(|error| TransferError::Build { why: error.to_string() })?;
         let data = Bytes::from(json);
+
+        // Store it, and on a take-over also replace the conflicting claims above and below it.
         let is_stored = self.put(&claim.path, &seen.stored, data.clone()).await?;
         if self.token.take_over {
             // The owners of nested claims read only the claim at their own path, so each of those paths is written too.
@@ -325,6 +342,8 @@ impl Records {
                 self.put(&found.path, &Stored::Unavailable, data.clone()).await?;
             }
         }
+
+        // Remove the lists of files of the sources that the claim no longer names.
         for source in seen.stored.claim().map(|found| Vec::from_iter(found.sources())).unwrap_or_default() {
             if !claim.sources().any(|kept| kept == source) {
                 // A failure is ignored, because a source's record is read only while the claim names that source.
@@ -340,7 +359,8 @@ impl Records {
         description::files_of(&self.storage, &self.token.claim.path, source).open_in_place()?.remove_all().await
     }
 
-    /// Writes the claim file for `path`. Returns whether the Storage accepted the file.
+    /// Writes the claim file for `path`. On S3, the write succeeds only if the file is still as it was `seen`. Returns
+    /// `false` if the Storage cannot or will not store the file.
     async fn put(&self, path: &str, seen: &Stored, data: Bytes) -> Result<bool, TransferError> {
         let Some(name) = Self::file_of(path) else { return Ok(false) };
         let backend = self.backend()?;
@@ -376,8 +396,11 @@ impl Records {
         }
     }
 
-    /// Writes an entry of the copy's description. Only the first entry of a series checks the claim, because nobody
-    /// else writes to that series afterwards. That entry also removes the earlier series.
+    /// Writes an entry of the copy's description in the Storage, and returns how the stored claim compares with the
+    /// hub's.
+    ///
+    /// A description is a numbered series of entries. Only the first entry checks the claim, because nobody else writes
+    /// to that series afterwards. That entry also removes the earlier series.
     pub(super) async fn describe(
         &self,
         target: &Location,
@@ -446,8 +469,8 @@ impl Records {
         }
     }
 
-    /// If other sources have files in the copy's directory, removes only this copy's records and leaves the claim to
-    /// those sources. Returns whether there are any.
+    /// Withdraws this source from a directory that other sources also sync into: removes its own records, and leaves
+    /// the claim to the others. Returns `false`, and does nothing, if there are no others.
     async fn leave_shared_directory(&self) -> Result<bool, TransferError> {
         let own = &self.token.claim;
         let stored = self.read(&own.path).await?;
@@ -458,6 +481,7 @@ impl Records {
         }
         self.remove_record(&own.source).await?;
         description::remove_earlier(&self.storage, own, u64::MAX, false).await?;
+        // In a plain claim, the first of the remaining sources takes this source's place.
         let source = if found.is_plain() { shared_with.remove(0) } else { String::new() };
         let rest = serde_json::json!(Claim { source, shared_with, ..found.clone() });
         self.put(&own.path, &stored, Bytes::from(rest.to_string())).await.map(|_| true)

@@ -14,10 +14,12 @@ fn locate(target: &Location) -> Option<(SourceFolder, PathBuf)> {
     Some(identify(&Path::new("/").join(place.path))).filter(|(folder, _)| folder.place.is_some())
 }
 
-/// The mount points and types of the remembered file systems that should hold the path `real`, but do not.
+/// Returns the mount point and type of each remembered file system that should contain the path `real`, but is not
+/// mounted there now. `folder` describes where `real` is at present.
 fn missing(journal: &Journal, folder: &SourceFolder, real: &Path) -> Result<Vec<(String, String)>, TransferError> {
     let mut disks = journal.disks()?;
     disks.retain(|(mount_point, file_system)| {
+        // The path is below the remembered mount point, but now belongs to a mount further up.
         let is_uncovered = real.starts_with(mount_point) && folder.mount_point.len() < mount_point.len();
         is_uncovered || (folder.mount_point == *mount_point && folder.file_system != *file_system)
     });
@@ -34,7 +36,8 @@ pub(crate) fn check(journal: &Journal, target: &Location) -> Result<(), Transfer
     )))
 }
 
-/// Remembers the target's present file system instead of any earlier one.
+/// Records the file system that a target folder is on now, and forgets any that it replaces. The root file system is
+/// not recorded, because it is always mounted.
 pub(crate) fn remember(journal: &Journal, target: &Location) -> Result<(), TransferError> {
     let Some((now, real)) = locate(target) else { return Ok(()) };
     missing(journal, &now, &real)?.iter().try_for_each(|(mount_point, _)| journal.forget_disk(mount_point))?;

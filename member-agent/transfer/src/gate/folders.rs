@@ -29,7 +29,7 @@ const NETWORK: [&str; 12] = [
     "smb3",
     "wekafs",
 ];
-/// How long a nearby place's file system may take to resolve a path.
+/// How long the file system of a nearby folder may take to resolve a path.
 const RESOLVE_LIMIT: Duration = Duration::from_secs(5);
 /// The most links that are followed in one path, as in the kernel.
 const MAX_LINKS: usize = 40;
@@ -45,13 +45,15 @@ impl StalledMounts {
     }
 }
 
-/// The mounts of this process. Without `/proc`, paths are compared after links alone.
+/// The mount table of this process. Without `/proc` it is empty, so paths are compared with only their links resolved.
 struct Mounts {
     lines: Vec<MountLine>,
+    /// The kernel's boot id, which distinguishes this machine's devices from those of others.
     boot: String,
 }
 
 impl Mounts {
+    /// Reads the mount table and the boot id. Either is empty if it cannot be read.
     fn read() -> Self {
         let boot = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default().trim().to_owned();
         Self { lines: mounted_below(Path::new("/")).unwrap_or_default(), boot }
@@ -63,8 +65,10 @@ impl Mounts {
         above.max_by_key(|line| line.directory.as_os_str().len())
     }
 
-    /// Identifies a resolved path independently of where it is mounted: by its server, or by this boot and its device,
-    /// and by its path within that file system.
+    /// Returns an identity for the resolved path `real` that does not depend on where it is mounted.
+    ///
+    /// It consists of the file system (its server, or else the boot id and device) and the path within that file
+    /// system.
     fn place(&self, real: &Path) -> Place {
         let (server, path) = match self.holding(real) {
             Some(line) => {
@@ -82,7 +86,8 @@ impl Mounts {
         Place { kind: StoreKind::Folder, server, bucket: String::new(), path }
     }
 
-    /// The places that a walk of a folder reaches: the folder itself, and every file system that is mounted inside it.
+    /// Returns the identities of everything that a walk of the folder `real` reaches: the folder itself, and every file
+    /// system mounted inside it.
     fn places(&self, real: &Path) -> Vec<Place> {
         let inside = self.lines.iter().map(|line| &*line.directory).filter(|at| at.starts_with(real));
         std::iter::once(real).chain(inside).map(|path| self.place(path)).collect()
@@ -97,6 +102,7 @@ fn is_network(line: &MountLine) -> bool {
 fn resolve(path: &Path) -> PathBuf {
     let mut real = real_path(path);
     for _ in 0..MAX_LINKS {
+        // Replace the innermost remaining link with its target, and keep the rest of the path.
         let followed = real.ancestors().find_map(|link| {
             let target = link.parent()?.join(std::fs::read_link(link).ok()?);
             Some(target.components().chain(real.strip_prefix(link).ok()?.components()).collect::<PathBuf>())
@@ -115,14 +121,14 @@ async fn resolve_in_time(mounts: &Mounts, path: PathBuf, context: &TransferConte
     if stalled.lock().contains(&mount_point) {
         return path;
     }
-    let spelt = path.clone();
-    let mut call = fluvial_runtime::spawn_blocking(move || resolve(&spelt));
+    let unresolved = path.clone();
+    let mut call = fluvial_runtime::spawn_blocking(move || resolve(&unresolved));
     if let Ok(resolved) = tokio::time::timeout(RESOLVE_LIMIT, &mut call).await {
         return resolved.unwrap_or(path);
     }
     tracing::warn!(path = %path.display(), "the file system does not answer, so links in this path are not followed");
-    // The root file system is never marked as stalled, because the call more likely hangs in another file system that a
-    // link leads to.
+    // Mark the mount as stalled until the call returns. The root file system is never marked, because the call more
+    // likely hangs in another file system that a link leads to.
     if mount_point.parent().is_some() && stalled.lock().insert(mount_point.clone()) {
         fluvial_runtime::spawn(async move {
             let _ = call.await;
@@ -132,7 +138,8 @@ async fn resolve_in_time(mounts: &Mounts, path: PathBuf, context: &TransferConte
     path
 }
 
-/// The first nearby place that has files in common with the folder `target`.
+/// Returns the first of `nearby_places` (other sources, repositories or copies) that shares files with the folder
+/// `target`, after links and mounts are resolved.
 pub(super) async fn overlapping<'a>(
     target: &Place,
     nearby_places: &'a [NearbyPlace],
@@ -143,8 +150,9 @@ pub(super) async fn overlapping<'a>(
     }
     let path = Path::new("/").join(&target.path);
     // The path is resolved before the mounts are read, because resolving it may trigger an automatic mount.
-    let own = fluvial_runtime::spawn_blocking(move || (resolve(&path), Mounts::read()));
-    let (real, mounts) = own.await.ok()?;
+    let resolving = fluvial_runtime::spawn_blocking(move || (resolve(&path), Mounts::read()));
+    // If the task panics or is cancelled, no overlap is reported.
+    let (real, mounts) = resolving.await.ok()?;
     let own = mounts.places(&real);
     for nearby in nearby_places {
         let theirs = match &nearby.reach {

@@ -4,13 +4,14 @@ use fluvial_base::place::{Overlap, StoreKind};
 
 use super::types::Intent;
 
-/// What is known about a target and one nearby place before any request is made.
+/// What is known, before any request, about a target and one nearby place: another source, repository or copy that it
+/// might overlap.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Pair {
     pub(super) intent: Intent,
-    /// The kind of the nearby place.
+    /// The kind of store that the nearby place is in.
     pub(super) kind: StoreKind,
-    /// What the names of the two places prove.
+    /// Whether the two URIs alone prove or rule out an overlap.
     pub(super) by_name: Overlap,
     /// Whether one place would contain the other if both were on the same server.
     pub(super) is_nested: bool,
@@ -54,8 +55,8 @@ pub(super) enum Step {
     RememberSeparate,
 }
 
-/// Returns whether a target overlaps a nearby place if the `answers` so far decide that, and otherwise the next
-/// question to ask.
+/// Decides whether a target overlaps a nearby location, from the `answers` so far. Returns the verdict, or the next
+/// question to ask the servers.
 pub(super) fn next_step(pair: &Pair, answers: &Answers) -> Step {
     match pair.by_name {
         Overlap::Yes => return Step::Overlapping,
@@ -72,6 +73,7 @@ pub(super) fn next_step(pair: &Pair, answers: &Answers) -> Step {
     let skips_probe = pair.intent == Intent::Plan || (trusts_earlier_results && pair.was_silent);
     let separate = if skips_probe { Step::Separate } else { Step::RememberSeparate };
 
+    // First probe: write a file through one address, and look for it through the other.
     let probe = match answers.probe {
         Some(probe) => probe,
         None if pair.has_keys && pair.is_nested && !skips_probe => return Step::SendProbe,
@@ -83,6 +85,7 @@ pub(super) fn next_step(pair: &Pair, answers: &Answers) -> Step {
         Probe::NotSeen if pair.kind == StoreKind::Bucket => return separate,
         Probe::NotSeen | Probe::Inconclusive => {}
     }
+    // Then compare the servers' addresses.
     match answers.has_same_address {
         None => return Step::CompareAddresses,
         Some(false) => return separate,
@@ -92,6 +95,7 @@ pub(super) fn next_step(pair: &Pair, answers: &Answers) -> Step {
     if pair.is_nested && probe == Probe::Inconclusive {
         return Step::Overlapping;
     }
+    // On one SSH server, links may still join two paths that look separate.
     if pair.kind != StoreKind::Sftp {
         return separate;
     }

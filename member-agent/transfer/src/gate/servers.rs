@@ -22,7 +22,8 @@ use crate::backend::sftp::Sftp;
 use crate::backend::{Attributes, PROBE};
 use crate::open::probe;
 
-/// How long a nearby place's server may take to answer. A server that is gone must not delay the copy that replaces it.
+/// How long the server of a nearby location may take to answer. It is short, so that a dead server does not delay the
+/// copy that replaces it.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long passes rely on the result that two places are separate. It expires because a name may move to another
 /// server.
@@ -44,7 +45,7 @@ impl Default for EarlierResults {
     }
 }
 
-/// Compares one target with its nearby places.
+/// Asks servers whether one target overlaps nearby places: other sources, repositories or copies.
 pub(super) struct Prober<'a> {
     pub(super) location: &'a Location,
     pub(super) place: &'a Place,
@@ -54,8 +55,8 @@ pub(super) struct Prober<'a> {
 }
 
 impl Prober<'_> {
-    /// Whether the target overlaps one nearby place. It asks the servers the questions that `next_step` chooses, and
-    /// caches a result that the places are separate.
+    /// Whether the target overlaps the other source, repository or copy that `reach` names. It asks the servers the
+    /// questions that `next_step` chooses, and caches a result that the two are separate.
     pub(super) async fn overlaps(&self, reach: &Reach) -> Result<bool, TransferError> {
         let (other, keys) = match reach {
             Reach::Open(location) => (location.place(), Some(location)),
@@ -89,7 +90,10 @@ impl Prober<'_> {
         }
     }
 
-    /// Writes a probe through the target's address, and looks for it with `keys`, the location of the nearby place.
+    /// Tests whether the target and `other` are in one store: writes an empty file through the target's address, looks
+    /// for it through `other`'s, and removes it again.
+    ///
+    /// `keys` is `other`'s location with its credentials. A server that does not answer is noted in `earlier`.
     async fn probe(
         &self,
         other: &Place,
@@ -97,13 +101,14 @@ impl Prober<'_> {
         earlier: &EarlierResults,
     ) -> Result<Probe, TransferError> {
         let Some(keys) = keys else { return Ok(Probe::Inconclusive) };
+        // Try Fluvial's own directory first, and then the directory that both would share.
         let own_files = self.own_files.and_then(|uri| Place::new(uri, "")).map(|place| place.path);
         let common = if self.place.contains_path(other) { &other.path } else { &self.place.path };
         for directory in own_files.iter().chain([common]) {
             let name = format!("{PROBE}{:016x}", rand::random::<u64>());
             let Ok(name) = RelativePath::parse(&name) else { continue };
-            let Ok(theirs) = at(keys, directory).open() else { return Ok(Probe::Inconclusive) };
-            let ours = at(self.location, directory).open_in_place()?;
+            let Ok(theirs) = with_path(keys, directory).open() else { return Ok(Probe::Inconclusive) };
+            let ours = with_path(self.location, directory).open_in_place()?;
             // Try a delete first, and skip this directory if that is denied. Otherwise every check would leave a probe
             // behind.
             if matches!(ours.remove(&name).await, Err(TransferError::Denied { .. })) {
@@ -122,6 +127,7 @@ impl Prober<'_> {
                 Ok(Err(TransferError::NotFound { .. } | TransferError::NoSuchBucket { .. })) => {
                     return Ok(Probe::NotSeen);
                 }
+                // The credentials work, but not in this directory, so try the next one.
                 Ok(Err(TransferError::Denied { .. })) if can_list(keys).await => {}
                 Ok(Err(error)) if !error.is_transient() => return Ok(Probe::Inconclusive),
                 _ => {
@@ -140,7 +146,7 @@ impl Prober<'_> {
 
     /// Asks the target's SSH server to resolve the links in a path.
     async fn resolved(&self, path: &str) -> Result<Place, TransferError> {
-        let location = at(self.location, path);
+        let location = with_path(self.location, path);
         let (_, after_scheme) = location.split()?;
         let path = Sftp::open(&location, after_scheme)?.real_path().await?;
         Ok(Place { path, ..self.place.clone() })
@@ -152,8 +158,9 @@ async fn can_list(keys: &Location) -> bool {
     matches!(timeout(PROBE_TIMEOUT, probe(keys, Access::Read)).await, Ok(Ok(())))
 }
 
-/// Another path on the server and in the bucket of a location.
-fn at(location: &Location, path: &str) -> Location {
+/// Returns `location` with its path replaced by `path`, and without its filters. The server, bucket and credentials
+/// stay the same.
+fn with_path(location: &Location, path: &str) -> Location {
     let (scheme, rest) = location.uri.split_once("://").unwrap_or_default();
     let authority = rest.split('/').next().unwrap_or_default();
     Location { uri: format!("{scheme}://{authority}{path}"), selection: Box::default(), ..location.clone() }
@@ -176,6 +183,7 @@ async fn have_one_address(one: &Place, other: &Place) -> bool {
     if !one.server.is_empty() && one.server == other.server {
         return true;
     }
+    // A server name may end in `/ACCOUNT`. Different accounts are separate even at one address.
     let account = |place: &Place| place.server.split_once('/').map(|(_, account)| account.to_owned());
     let (ours, theirs) = tokio::join!(addresses(one), addresses(other));
     account(one) == account(other) && ours.iter().any(|address| theirs.contains(address))

@@ -4,7 +4,7 @@ use fluvial_base::place::Place;
 
 use crate::access::location::Location;
 
-/// A place that must not be written.
+/// Another source, repository or copy that a target might overlap, and that must not be written.
 #[derive(Debug, Clone)]
 pub struct NearbyPlace {
     /// Describes the place's owner for error messages, such as `the source of dataset sales`.
@@ -21,14 +21,14 @@ pub enum Reach {
     Named(Place),
 }
 
-/// What work is about to do.
+/// What a job is about to do to its target.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Intent {
     /// Change nothing. The gate makes only the checks that need no request.
     Nothing,
     /// Show a user what would change. Nothing is written, not even a probe.
     Plan,
-    /// Write a new copy to an empty place.
+    /// Write a new copy where nothing exists yet.
     Create,
     /// Replace or remove files of a copy.
     Change,

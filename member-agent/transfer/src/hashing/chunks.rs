@@ -16,7 +16,7 @@ use crate::backend::relay::{Chunk, ChunkRequest, Chunks};
 /// Bytes that a [`Chunker`] reads at a time: twice the largest chunk.
 pub const STEP: u64 = 4 << 20;
 const AVERAGE_SIZES: RangeInclusive<u32> = 32 << 10..=512 << 10;
-/// The chunk size grows so that a file has about this many chunks at most.
+/// The average chunk size grows with the file, so that a file has at most about this many chunks.
 const WANTED_CHUNKS: u64 = 1 << 17;
 /// By what factor a chunk may be smaller or larger than the average.
 const SPREAD: usize = 4;
@@ -28,10 +28,12 @@ pub(crate) fn average_size(size: u64) -> u32 {
     wanted.clamp(*AVERAGE_SIZES.start(), *AVERAGE_SIZES.end())
 }
 
-/// Cuts a range step by step. It holds no contents between steps: an unfinished chunk is read again.
+/// Cuts a range of a file into content-defined chunks, one read at a time. It keeps no data between reads, so an
+/// unfinished chunk is read again.
 pub struct Chunker {
     /// The request, with its range reduced to the bytes that are still to be cut.
     request: ChunkRequest,
+    /// Hashes the current part.
     part: Box<blake3::Hasher>,
 }
 
@@ -52,7 +54,8 @@ impl Chunker {
         Err(TransferError::BadJob { what })
     }
 
-    /// Reads and cuts up to [`STEP`] bytes. Returns `None` at the end of the range.
+    /// Reads up to [`STEP`] bytes and cuts them into chunks. Returns those chunks and the chunker for the next step, or
+    /// `None` at the end of the range.
     ///
     /// # Errors
     /// Backend errors; [`TransferError::Changed`] if the file ends before the range does.
@@ -91,7 +94,8 @@ impl Chunker {
         Chunks { chunks, parts }
     }
 
-    /// Returns the digests of the parts that end in `data`.
+    /// Feeds `data`, the next bytes of the range, to the hasher of the current part. Returns the digest of each part
+    /// that ends within `data`.
     fn hash_parts(&mut self, mut data: &[u8], part_size: u64) -> Vec<Digest> {
         let mut digests = Vec::new();
         let mut at = self.request.range.start;

@@ -1,4 +1,4 @@
-//! BLAKE3 of a file from its parts: every part is a subtree, hashed on its own, merged at the end.
+//! Computes a file's BLAKE3 digest from its parts. Each part is hashed on its own as a subtree, and these are merged.
 
 use blake3::hazmat::{ChainingValue, HasherExt, Mode, left_subtree_len, merge_subtrees_non_root, merge_subtrees_root};
 use fluvial_base::manifest::{Digest, Entry, File, RelativePath};
@@ -28,8 +28,10 @@ pub async fn read_digest(
     Ok(Digest::from_bytes(*hasher.finalize().as_bytes()))
 }
 
-/// Reads the version `tag` at a path, and returns whether it is `file`. A file that was copied server-side may have no
-/// digest. It must then match in size and time, and in the store's own checksum if there is one.
+/// Reads the version `tag` of `path`, and returns whether it has the contents of `file`.
+///
+/// A file that was copied server-side may have no digest. It must then match in size and time, and in the store's own
+/// checksum if there is one.
 pub(crate) async fn has_contents(
     backend: &dyn Reader,
     path: &RelativePath,
@@ -48,15 +50,18 @@ pub(crate) async fn has_contents(
     {
         return Ok(is_intact);
     }
+    // With no checksum to compare, it is enough that the whole file can be read.
     read_digest(backend, path, tag, file.size).await.map(|_| true)
 }
 
-/// The chaining value of the part at `offset`, a multiple of the part size, which is a power of two of at least 1 KiB.
+/// Hashes one part of a file as a BLAKE3 subtree, and returns its chaining value. `offset` must be a multiple of the
+/// part size, which must be a power of two of at least 1 KiB.
 pub(crate) fn part_value(offset: u64, data: &[u8]) -> ChainingValue {
     blake3::Hasher::new().set_input_offset(offset).update(data).finalize_non_root()
 }
 
-/// The digest of a file of `size` bytes from the values of its parts; at least two parts.
+/// Combines the chaining values of a file's parts into the BLAKE3 digest of all its `size` bytes. There must be at
+/// least two parts.
 pub(crate) fn merge(size: u64, part_size: u64, values: &[ChainingValue]) -> Digest {
     let left = left_subtree_len(size);
     let (first, second) = split(left, part_size, values);

@@ -12,7 +12,8 @@ fn hash(text: &str) -> u128 {
     u128::from_le_bytes(bytes)
 }
 
-/// A hash of all that a listing shows and skips, whatever its order; `None` if the tree does not exist.
+/// Lists a tree and returns a hash of its entries, including the skipped ones. The hash does not depend on their order.
+/// Returns `None` if the tree does not exist.
 pub async fn fingerprint(tree: &dyn Reader, detail: Detail) -> Result<Option<u128>, TransferError> {
     let (sender, mut found) = mpsc::channel(LISTING_QUEUE);
     let summed = async {

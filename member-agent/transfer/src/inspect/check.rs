@@ -22,14 +22,16 @@ use crate::access::location::{Access, Location};
 use crate::backend::uploads::UNRECORDED_UPLOAD;
 use crate::backend::{Attributes, StorageBackend, Tag};
 
-/// The timeouts of the calls and of the cleanup. Together they are shorter than the 30 s that a hub waits for an agent.
+/// The timeout for all calls together. With `CLEANUP_TIMEOUT` added, it is shorter than the 30 s that a hub waits for
+/// an agent.
 const CALLS_TIMEOUT: Duration = Duration::from_secs(20);
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(7);
 const DATA: Bytes = Bytes::from_static(b"Written by `fluvial storage check`. It can be deleted.\n");
 
 type Attempt<'a, T> = BoxFuture<'a, Result<T, TransferError>>;
 
-/// Checks a location that is to hold copies.
+/// Tries every call that copies need at `location`, in a scratch directory that is removed afterwards. Reports which
+/// calls work, and what could not be removed.
 pub fn check(location: &Location) -> BoxFuture<'_, Result<CheckReport, TransferError>> {
     Box::pin(async move {
         let backend = location.open_in_place()?;
@@ -82,6 +84,7 @@ struct Check<'a> {
 }
 
 impl Check<'_> {
+    /// Returns the path of the file `name` in the check's scratch directory, or of that directory if `name` is empty.
     fn path(&self, name: &str) -> RelativePath {
         RelativePath::parse(format!("{}/{name}", self.directory).trim_end_matches('/')).expect("the names are plain")
     }
@@ -104,20 +107,24 @@ impl Check<'_> {
         self.results.push((call, if is_supported { Outcome::Ok } else { Outcome::Unsupported }, String::new()));
     }
 
-    fn late(&self) -> TransferError {
+    fn timeout_error(&self) -> TransferError {
         let backend = self.backend.name().to_owned();
         let why = "the check ran out of time".to_owned();
         TransferError::Unreachable { op: "check", backend, why }
     }
 
-    /// Makes a call and records its outcome. `creates` is the file that the call writes unless the store refuses it.
+    /// Awaits `attempt`, and records its outcome under `call`. Returns `None` if it fails, or is skipped because the
+    /// store is unusable.
+    ///
+    /// `creates` names the file that it writes. That file is noted for the cleanup, unless the store has refused the
+    /// call.
     async fn attempt<T>(&mut self, call: Call, creates: Option<&RelativePath>, attempt: Attempt<'_, T>) -> Option<T> {
         if self.is_unusable {
             return None;
         }
         let result = timeout_at(self.deadline, attempt).await;
         self.is_unusable = result.is_err();
-        let result = result.unwrap_or_else(|_| Err(self.late()));
+        let result = result.unwrap_or_else(|_| Err(self.timeout_error()));
         if !matches!(
             result,
             Err(TransferError::Denied { .. } | TransferError::Refused { .. } | TransferError::ReadOnly { .. })
@@ -151,12 +158,13 @@ impl Check<'_> {
             if self.read(&path, &tag).await {
                 let copy = self.path("copy");
                 let attempt = backend.rename(&path, &tag, &copy, &file, &plain);
+                // The call succeeded but returned `None`: the store cannot copy server-side, and wrote nothing.
                 if let Some(None) = self.attempt(Call::CopyInStore, Some(&copy), attempt).await {
                     self.written.remove(&copy);
                     self.supports(Call::CopyInStore, false);
                 }
             }
-            self.attributes().await;
+            self.check_attributes().await;
         } else {
             // S3 reports that an object is missing only to callers who may list the bucket.
             if self.outcome(Call::List).0 == Outcome::Ok {
@@ -164,6 +172,7 @@ impl Check<'_> {
             }
             self.attempt(Call::Delete, None, backend.remove(&path)).await;
         }
+        // Complete one multipart upload, and if that works, abort a second one.
         if self.upload("parts", false).await.is_some() {
             self.upload("aborted", true).await;
         }
@@ -182,9 +191,12 @@ impl Check<'_> {
         self.attempt(Call::Read, None, read).await.is_some()
     }
 
-    /// Checks metadata and tags. If a store refuses tags, the backend writes the object without them and reports that
+    /// Writes an object with a content type, metadata and tags, and records which of them the store keeps. Returns
+    /// `None` if it has to stop early.
+    ///
+    /// If a store refuses tags, the backend writes the object without them, and `dropped_attributes` reports that
     /// afterwards.
-    async fn attributes(&mut self) -> Option<()> {
+    async fn check_attributes(&mut self) -> Option<()> {
         let backend = self.backend;
         let file = self.file;
         let path = self.path("tagged");
@@ -209,7 +221,8 @@ impl Check<'_> {
         if dropped.is_none() {
             if kept.tags == sent.tags {
                 self.supports(Call::ReadTags, true);
-            // S3 hides even the number of tags from callers who may not read tags, so the check has to request them.
+            // S3 hides even the number of tags from callers who may not read them. So request the tags explicitly, to
+            // tell a denied read from a store that keeps none.
             } else if !self.attempt(Call::ReadTags, None, backend.as_bucket()?.has_tags(&path)).await? {
                 self.supports(Call::WriteTags, false);
                 self.supports(Call::ReadTags, false);
@@ -218,8 +231,10 @@ impl Check<'_> {
         Some(())
     }
 
-    /// Checks a multipart upload with one part. If the upload cannot be aborted it is completed, because the resulting
-    /// file may be deletable.
+    /// Tries a multipart upload of one part to the file `name`, and aborts it if `aborts`, or else completes it.
+    /// Returns `None` if a call fails.
+    ///
+    /// An upload that cannot be aborted is completed too, because the resulting file may be deletable.
     async fn upload(&mut self, name: &str, aborts: bool) -> Option<()> {
         let backend = self.backend;
         let file = self.file;
@@ -236,8 +251,11 @@ impl Check<'_> {
         self.uploads.pop().map(drop)
     }
 
-    /// Checks that an upload can be aborted without its id, which needs the right to list uploads. If the store denies
-    /// that right, the backend logs it and still returns success. So the check tests whether the upload is really gone.
+    /// Checks that an upload can be aborted without its id, which needs the right to list uploads. Returns `None` if
+    /// the check is skipped or a call fails.
+    ///
+    /// If the store denies that right, the backend only logs it and returns success. So this tests whether the upload
+    /// is really gone.
     async fn find_upload(&mut self) -> Option<()> {
         if [Call::ResumeUpload, Call::AbortUpload].map(|call| self.outcome(call).0) != [Outcome::Ok; 2] {
             return None;
@@ -254,7 +272,8 @@ impl Check<'_> {
         Some(())
     }
 
-    /// Removes what the check has written. Returns what could not be removed.
+    /// Removes the files, uploads and directory that the check has created, and records the outcomes of those calls.
+    /// Returns the names of whatever could not be removed.
     async fn clean_up(&mut self) -> Vec<String> {
         let backend = self.backend;
         let deadline = Instant::now() + CLEANUP_TIMEOUT;
@@ -274,7 +293,7 @@ impl Check<'_> {
             running.push(async move { (call, what, timeout_at(deadline, attempt).await) });
         }
         for (call, what, result) in join_all(running).await {
-            match result.unwrap_or_else(|_| Err(self.late())) {
+            match result.unwrap_or_else(|_| Err(self.timeout_error())) {
                 Ok(()) => self.supports(call, true),
                 Err(error) => {
                     self.record(call, &error);
@@ -289,7 +308,8 @@ impl Check<'_> {
         left
     }
 
-    /// The outcome and the message of a call: its first result that is not `Ok`, if it has one.
+    /// Returns the outcome and message of `call`: its first result that is not `Ok`, or else `Ok`. A call without any
+    /// result counts as skipped.
     fn outcome(&self, call: Call) -> (Outcome, &str) {
         let results = self.results.iter().filter(|(other, ..)| *other == call);
         let worst = results.min_by_key(|(_, outcome, _)| *outcome == Outcome::Ok);

@@ -24,7 +24,7 @@ pub struct Baseline {
     pub root: Root,
     /// The journal and the job that copied the version. Without them every file is read.
     pub copied_by: Option<(Journal, String)>,
-    /// The journal and the job that know which keys were copied besides the version, such as directory markers or
+    /// The journal and the job that record the copied keys which are not valid paths, such as directory markers or
     /// `a//b`. Without them such keys are not compared.
     pub raw_keys: Option<(Journal, String)>,
     /// Whether the copy is in a folder. It then has real directories, so missing directory markers are no difference.
@@ -62,7 +62,7 @@ pub async fn compare_sources(
     let file = scratch.path().join("unsure");
     let (mut changes, unsure) = blocking(move || {
         let unsure = Listing::create(&file)?;
-        let mut changes = by_listing(&listed, &details, &baseline, &store, &unsure)?;
+        let mut changes = compare_by_listing(&listed, &details, &baseline, &store, &unsure)?;
         if let Some((journal, job)) = baseline.raw_keys.as_ref().filter(|_| has_raw_keys) {
             let reads_all = baseline.copied_by.is_none();
             let comparison =
@@ -107,9 +107,12 @@ fn note(listing: &Listing, path: &RelativePath, reason: FileReason, count: &mut 
     listing.report(&ReportedFile::new(path, reason, ""))
 }
 
-/// Compares the files that can be judged without a request. The other files go to `unsure`, with the entries that they
-/// should have.
-fn by_listing(
+/// Compares the sources' `listing` with the baseline's manifest without reading any file. Counts the unchanged files,
+/// and counts and reports the added, removed and resized ones.
+///
+/// The other files must be read, so they are put into `unsure` with their expected entries. `details` says how much
+/// metadata each source lists.
+fn compare_by_listing(
     listing: &Listing,
     details: &[Detail],
     baseline: &Baseline,
@@ -167,7 +170,7 @@ fn is_recorded_as(recorded: &Entry, expected: &Entry) -> bool {
     recorded == expected || *recorded == expected.without_digest()
 }
 
-/// Whether a path may exist although the listing lacks it.
+/// Whether a path may exist although the listing lacks it, because it or a directory above it could not be listed.
 pub(super) fn is_unlisted(listing: &Listing, path: &RelativePath) -> Result<bool, TransferError> {
     for path in std::iter::successors(Some(path.clone()), RelativePath::parent) {
         // `Missing` and `Different` are results that the comparison itself has added to the report. They do not mean

@@ -23,8 +23,10 @@ struct Tree<'a> {
     listing: Listing,
 }
 
-/// Returns the number of equal files, and a report of all others. Files that only the target has are `Foreign`. If
-/// both ends `are_files`, these are compared whatever their names.
+/// Compares the contents of two trees by reading both. Returns the number of equal files, and a report of all others.
+///
+/// Files that only the target has are reported as `Foreign`. With `are_files`, each end is a single file, and the two
+/// are compared whatever their names.
 ///
 /// # Errors
 /// If a tree cannot be listed, or a read fails for a reason that concerns more than its file.
@@ -91,8 +93,8 @@ fn report_extra(source: &Listing, target: &Listing) -> Result<(), TransferError>
             source.report(&ReportedFile::new(&row.path, FileReason::Foreign, ONLY_AT_TARGET))?;
         }
     }
-    // The target's listing leaves out special files, the keys that are no paths unless both ends are buckets, and the
-    // contents of directories that cannot be read.
+    // Also report what the target's listing has left out: special files, keys that are not valid paths (unless both
+    // ends are buckets), and unreadable directories.
     target.for_each_reported(|file| {
         let is_unlisted = match file.reason {
             FileReason::Unsupported => true,
@@ -106,8 +108,10 @@ fn report_extra(source: &Listing, target: &Listing) -> Result<(), TransferError>
     })
 }
 
-/// The entry of a listing that stands for the other tree's file or raw key at `path`. An object is a raw key only in
-/// the tree that has a directory of its name, and an empty marker may be a real directory in the other store.
+/// Finds the entry of `listing` that corresponds to the other tree's file at `path`, which has `size` bytes.
+///
+/// The paths can differ in two cases. An object `a` is listed under an escaped path only in a tree that also has `a/b`.
+/// And an empty directory marker may be a real directory in the other store.
 fn counterpart(listing: &Listing, path: &RelativePath, size: u64) -> Result<Option<Listed>, TransferError> {
     let file_at = |path: &RelativePath| Ok(listing.get(path)?.filter(|row| !row.entry.is_directory()));
     if let Some(file) = file_at(path)? {
@@ -137,6 +141,7 @@ async fn difference(
         }
         return reported(FileReason::Missing, "the target does not have it");
     };
+    // The source's entry is an empty marker, and the target has that directory.
     if other.entry.is_directory() {
         return Ok(None);
     }

@@ -20,27 +20,29 @@ use crate::{Access, Location, TransferError};
 /// A source that can be read.
 #[derive(Debug, Clone, Copy)]
 pub struct Source {
-    /// It is one file or object.
+    /// Whether the source is a single file or object.
     pub is_file: bool,
-    /// It has the directory in which a Storage keeps claims and earlier versions.
+    /// Whether the source contains Fluvial's own directory, in which a Storage keeps claims and earlier versions.
     pub has_versions_directory: bool,
 }
 
 /// A target that can be listed, or does not exist yet.
 #[derive(Debug, Clone, Copy)]
 pub struct Target {
-    /// It is a file on this machine.
+    /// Whether the target is an existing file on this machine.
     pub is_file: bool,
-    /// It is no directory, and has nothing below it.
+    /// Whether the target is no directory and has nothing below it, so that it could be written as a single file.
     pub may_be_file: bool,
-    /// Claims and earlier versions can be kept in its parent directory.
+    /// Whether Fluvial can keep its claims and earlier versions in the target's parent directory.
     pub may_use_parent: bool,
 }
 
-/// Examines a source, which is open as `backend`.
+/// Checks that a source can be read, and finds out whether it is a single file and whether it contains Fluvial's own
+/// directory. `backend` is the opened `location`.
 pub async fn source(location: &Location, backend: &dyn Reader) -> Result<Source, TransferError> {
     let ((), is_file, versions) =
         tokio::try_join!(backend.probe(Access::Read), Box::pin(is_file(location, backend)), async {
+            // A failure of this lookup is not fatal, and counts as "no".
             Ok(has_versions_directory(location, &location.uri).await)
         })?;
     Ok(Source { is_file, has_versions_directory: versions.unwrap_or(false) })
@@ -66,7 +68,8 @@ async fn has_versions_directory(location: &Location, top: &str) -> Result<bool, 
     Ok(if_present(backend.probe(Access::Read).await)?.is_some())
 }
 
-/// Examines a target.
+/// Checks, without writing, that a location can be the target of a copy. Finds out whether it is or could be a single
+/// file, and whether Fluvial can keep its records in the parent directory.
 ///
 /// # Errors
 /// If its options are invalid, its bucket is missing or cannot be listed, or its folder cannot be written.
@@ -77,14 +80,15 @@ pub async fn target(location: &Location) -> Result<Target, TransferError> {
         let path = location.directory(rest)?;
         return blocking(move || Ok(folder(&real_path(&path)))).await?.map_err(|why| location.bad(why));
     }
+    // Yields whether the parent has Fluvial's directory already, or `None` if there is no readable parent.
     let in_parent = async {
         let (parent, _) = rest.trim_end_matches('/').rsplit_once('/')?;
         has_versions_directory(location, &format!("{scheme}://{parent}")).await.ok()
     };
     let (listed, in_parent) = tokio::join!(backend.probe(Access::Read), in_parent);
     let exists = if_present(listed)?.is_some();
-    // On a file server, a parent that can be listed is often not writable, as /home is not. But it must be writable if
-    // the target is still to be created in it.
+    // On a file server, a parent that can be listed is often read-only, like /home. It is assumed writable only if the
+    // target does not exist yet, because the target must then be created in it anyway.
     let is_likely_writable = backend.as_bucket().is_some() || !exists;
     let may_use_parent = in_parent.is_some_and(|is_used| is_used || is_likely_writable);
     Ok(Target { is_file: false, may_be_file: !exists, may_use_parent })
@@ -94,6 +98,7 @@ fn writable(directory: &Path) -> Result<(), Errno> {
     access(directory, AccessFlags::W_OK | AccessFlags::X_OK)
 }
 
+/// Whether `path` is the user's home directory, according to `$HOME` or to the user database.
 fn is_home(path: &Path) -> bool {
     let of_account = User::from_uid(geteuid()).ok().flatten().map(|user| user.dir);
     std::env::var_os("HOME").map(PathBuf::from).into_iter().chain(of_account).any(|home| real_path(&home) == path)
@@ -113,6 +118,8 @@ fn folder(path: &Path) -> Result<Target, String> {
         Err(Errno::EACCES) if nearest == path && nearest_metadata.uid() == geteuid().as_raw() => {}
         Err(error) => return Err(format!("{} is not writable: {}", nearest.display(), error.desc())),
     }
+    // Fluvial's records may go into the parent if the target is still to be created, or if the parent is writable and
+    // on the same disk. They never go into `/`, or beside a home directory.
     let is_writable_on_same_disk = |parent: &Path| {
         writable(parent).is_ok() && parent.metadata().is_ok_and(|above| above.dev() == nearest_metadata.dev())
     };

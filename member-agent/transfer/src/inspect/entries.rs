@@ -10,7 +10,7 @@ use crate::backend::{Detail, Found};
 use crate::records::listing::{Listed, Listing, OpenMount};
 use crate::{BlockStore, TransferError};
 
-/// The entries of a location at one time. They are on disk until this is dropped.
+/// A snapshot of a location's entries. It is stored on disk until this value is dropped.
 pub struct Entries {
     listing: Listing,
     is_recursive: bool,
@@ -22,7 +22,8 @@ pub struct Entries {
 }
 
 impl Entries {
-    /// Lists the whole tree, or only its top directory.
+    /// Lists a location: its whole tree if `is_recursive`, and otherwise its top directory. Only S3 can list just the
+    /// top; other backends are listed in full, and `page` filters the result.
     pub async fn of(mount: &OpenMount, is_recursive: bool, blocks: &BlockStore) -> Result<Self, TransferError> {
         let scratch = blocks.scratch()?;
         let file = scratch.path().join("entries");
@@ -37,6 +38,8 @@ impl Entries {
         };
         let has_modes = mount.backend.source_detail() == Detail::Full;
         blocking(move || {
+            // Keep only the summary of the skipped entries. Their rows go to a scratch store, so the reference to them
+            // is cleared.
             let skipped = listing.store_report(&BlockStore::open(scratch.path().join("report"))?)?;
             let skipped = Summary { rows_root: String::new(), ..skipped };
             Ok(Self { listing, is_recursive, has_modes, skipped, _scratch: scratch })

@@ -22,7 +22,7 @@ const CONCURRENCY: usize = 8;
 /// Awaits a request, and treats a timeout as an outage.
 ///
 /// # Errors
-/// The request's, or [`TransferError::Unreachable`].
+/// Returns the request's own error, or [`TransferError::Unreachable`] for the backend `name` after a timeout.
 pub async fn in_time<T>(
     name: &str,
     request: impl Future<Output = Result<T, TransferError>>,
@@ -53,8 +53,8 @@ async fn any_file(backend: &dyn Reader) -> Result<Option<RelativePath>, Transfer
     }
 }
 
-/// Returns the copy with one file that it still has, if any. The file from the last check is tried first, which saves a
-/// listing.
+/// Looks for any file in a copy, and returns the copy with `file` set to it, or to `None` if it is empty. The file from
+/// the last check is tried first, which saves a listing.
 async fn check_copy(storage: &Location, root: &dyn Reader, copy: CheckedCopy) -> Result<CheckedCopy, TransferError> {
     let known = copy.file.as_ref().map(|file| format!("{}/{file}", copy.path));
     if let Some(path) = known.and_then(|path| RelativePath::parse(path.trim_start_matches('/')).ok()) {
@@ -70,10 +70,12 @@ async fn check_copy(storage: &Location, root: &dyn Reader, copy: CheckedCopy) ->
     Ok(CheckedCopy { file: file.map(|path| path.to_string()), ..copy })
 }
 
-/// Returns each copy with one of its files, if it has any.
+/// Checks that a Storage answers, and looks for any file in each of its `copies`. Returns the copies with `file` set to
+/// the file that was found, or to `None`.
 ///
 /// # Errors
-/// If the Storage does not answer, refuses, or is a folder without any file, as a volume is that is not mounted.
+/// Fails if the Storage does not answer or refuses access. Also fails if it is a folder without any file, which
+/// suggests an unmounted volume.
 pub async fn check_copies(storage: &Location, copies: Vec<CheckedCopy>) -> Result<Vec<CheckedCopy>, TransferError> {
     let root = storage.open_in_place()?;
     if copies.is_empty() {

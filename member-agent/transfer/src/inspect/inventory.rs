@@ -22,10 +22,12 @@ use crate::{BlockStore, Location, TransferError};
 
 /// The most copies that are looked for in one Storage.
 const MAX_COPIES: usize = 1_000_000;
-/// The most series of one copy that are remembered. Normally a hub leaves only one.
+/// The most descriptions (series of entries) that are considered for one copy. Normally a hub leaves only one.
 const MAX_SERIES: usize = 16;
-/// Limits for untrusted manifests. Equal directories share their blocks, so a few blocks could describe more entries
-/// than can ever be walked.
+/// An untrusted manifest may describe this many entries for each one that its blocks store, plus `MAX_SHARED_ENTRIES`.
+///
+/// Equal directories share their blocks, so without a limit a few blocks could describe more entries than can ever be
+/// walked.
 const MAX_SHARING: u64 = 1000;
 const MAX_SHARED_ENTRIES: u64 = 1_000_000;
 
@@ -40,8 +42,8 @@ pub struct Candidate {
 }
 
 impl Candidate {
-    /// Returns the copy's claim if it can be read, and the copy's series, starting with the one that most likely
-    /// belongs to that claim.
+    /// Reads the copy's claim of ownership, if it has a valid one. Returns it with the copy's descriptions (`Series`),
+    /// of which the one most likely to belong to the claim comes first.
     pub async fn inspect(&self, storage: &Location) -> Result<(Option<Claim>, Vec<Series>), TransferError> {
         let claim = match &self.path {
             Some(path) => claims::read(storage, path).await?,
@@ -53,10 +55,10 @@ impl Candidate {
     }
 }
 
-/// The copies in a Storage, in the order of their paths.
+/// Finds the copies in a Storage by their claims and descriptions, and returns them in the order of their paths.
 ///
 /// # Errors
-/// If the Storage cannot be listed, or has too many.
+/// Fails if the Storage cannot be listed, or has more than `MAX_COPIES` copies.
 pub async fn candidates(storage: &Location) -> Result<Vec<Candidate>, TransferError> {
     // A folder or bucket that is gone must not look like an empty one.
     match storage.open()?.probe(crate::Access::Read).await {
@@ -72,6 +74,7 @@ pub async fn candidates(storage: &Location) -> Result<Vec<Candidate>, TransferEr
         found.len() <= MAX_COPIES
     })
     .await?;
+    // Add the descriptions. Each is recognized by its first entry, the file `KEY/SERIES/0`.
     for_each_file(&below(storage, &format!("{DIRECTORY}/{CATALOG}")), |file| {
         if let [key, series, "0"] = file.path.components().collect::<Vec<_>>()[..]
             && description::is_key(key)
@@ -109,6 +112,7 @@ pub fn check_manifests(roots: &[Root], blocks: &BlockStore) -> Result<Vec<Totals
     let get = blocks.getter();
     let mut totals = HashMap::new();
     let mut claimed_totals = HashSet::new();
+    // Read every block once, noting its actual totals and those that its parents claim for it.
     let mut waiting: Vec<BlockHash> = roots.iter().map(|root| root.block()).collect();
     let mut entries: u64 = 0;
     while let Some(hash) = waiting.pop() {
@@ -130,13 +134,15 @@ pub fn check_manifests(roots: &[Root], blocks: &BlockStore) -> Result<Vec<Totals
     if let Some((hash, _)) = claimed_totals.iter().find(|(hash, sums)| totals.get(hash) != Some(sums)) {
         return Err(format!("block {hash} of its manifests has other totals than its parent says"));
     }
+
+    // Refuse manifests that share blocks so heavily that they could not be walked.
     let totals: Vec<Totals> = roots.iter().map(|root| totals.get(&root.block()).copied().unwrap_or_default()).collect();
     let max_entries = entries.saturating_mul(MAX_SHARING).saturating_add(MAX_SHARED_ENTRIES);
     if totals.iter().any(|sum| sum.files.saturating_add(sum.dirs) > max_entries) {
         return Err(format!("its manifests repeat {entries} entries more than {max_entries} times in all"));
     }
-    // Reading every entry once shows whether the blocks form a tree. A link may point anywhere, since nothing follows
-    // it.
+    // Walk the first manifest, and the others where they differ from it, to check that their blocks form trees. Symlink
+    // targets are not checked, since nothing follows them.
     let invalid = |error: ReadError| fluvial_base::causes::chain(&error);
     let Some((own, kept)) = roots.split_first() else { return Ok(totals) };
     walk(*own, get.clone()).try_for_each(|found| found.map(drop).map_err(invalid))?;
@@ -154,8 +160,10 @@ pub struct Findings {
     pub inventory: Inventory,
 }
 
-/// Compares the copy at `path`, and the saved files of its kept versions at `area`, with the manifests `root` and
-/// `kept`. The manifests must have passed [`check_manifests`].
+/// Checks by listing that the copy at `path` has the files of the manifest `root`, with the right sizes. Also finds out
+/// which of the earlier versions `kept` are complete.
+///
+/// `area` is the directory with the saved files of those versions. The manifests must have passed [`check_manifests`].
 pub async fn compare(
     storage: &Location,
     (path, area): (&str, &str),

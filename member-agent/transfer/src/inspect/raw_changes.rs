@@ -12,7 +12,7 @@ use crate::{BlockStore, Journal, TransferError};
 
 const UNRECORDED: &str = "this agent has no record that the key was copied";
 
-/// Compares the raw keys of a listing with the journal of a copy.
+/// Compares a listing's raw keys (keys that are not valid paths, such as `a//b`) with the journal of a copy.
 pub(super) struct RawComparison<'a> {
     pub(super) listing: &'a Listing,
     pub(super) journal: &'a Journal,
@@ -25,8 +25,8 @@ pub(super) struct RawComparison<'a> {
 }
 
 impl RawComparison<'_> {
-    /// Counts and reports the keys that can be judged without a request. The others go to `unsure`, with the entries
-    /// that they should have.
+    /// Counts and reports the raw keys (keys that are not valid paths) that were added, removed or resized since the
+    /// copy. Keys that must be read to tell go into `unsure`, with their expected entries.
     pub(super) fn run(&self, changes: &mut Changes, unsure: &Listing) -> Result<(), TransferError> {
         let mut page = self.listing.raw_page(None)?;
         while let Some(last) = page.last() {
@@ -51,6 +51,7 @@ impl RawComparison<'_> {
             page = self.listing.raw_page(Some(&last.path))?;
         }
 
+        // The recorded keys that the listing lacks have been removed.
         let mut recorded = self.journal.done_files_after(self.job, RelativePath::parse(RAW_KEYS).ok());
         while let Some(done) = recorded.next()?.filter(|done| raw_keys::is_raw(&done.path)) {
             if self.listing.get(&done.path)?.is_none() {
@@ -60,7 +61,8 @@ impl RawComparison<'_> {
         Ok(())
     }
 
-    /// Judges a key that was not copied as a raw key: it is new, it was left out, or another agent made the copy.
+    /// Handles a raw key that has no record in the journal. An empty directory marker counts as added unless its
+    /// directory was copied. Any other key is reported as left out.
     fn unrecorded(&self, row: &Listed, changes: &mut Changes) -> Result<(), TransferError> {
         let Some(directory) = raw_keys::marked_directory(&row.path).filter(|_| row.size() == 0) else {
             // An empty object with the name of a directory may be that directory's marker, which a copy in a folder
@@ -78,6 +80,7 @@ impl RawComparison<'_> {
         if is_known { Ok(()) } else { self.note(&row.path, FileReason::Added, &mut changes.added) }
     }
 
+    /// Reports a key that differs, and adds it to `count`.
     fn note(&self, path: &RelativePath, reason: FileReason, count: &mut u64) -> Result<(), TransferError> {
         *count += 1;
         self.listing.report(&ReportedFile::new(path, reason, ""))

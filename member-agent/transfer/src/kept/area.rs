@@ -1,5 +1,5 @@
-//! The area in which a copy keeps the files of earlier versions. Files there are named by their keys, and are never
-//! visible half written.
+//! The *area*: the directory in which a copy keeps the files of earlier versions. Files there are named by a hash,
+//! their *key*, and are never visible half written.
 
 use std::io::ErrorKind;
 use std::path::Path;
@@ -16,11 +16,11 @@ use crate::hashing::digest::has_contents;
 use crate::records::listing::{Listed, Listing, OpenMount};
 use crate::{Location, TransferError, read_digest};
 
-/// How many files pass through the agent at the same time. Each holds one part in memory, in addition to the memory of
-/// the pass.
+/// How many files may be hashed or copied through the agent at the same time. Each holds one part in memory, in
+/// addition to the memory of the pass.
 const BUFFERS: usize = 4;
 
-/// How a file of a directory gets into the area.
+/// How a file in a folder is saved for the kept versions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Method {
     /// Use a hard link if possible, because the original name is about to be removed.
@@ -29,7 +29,7 @@ pub(crate) enum Method {
     Copy,
 }
 
-/// A file of a version, with the key by which an area names it.
+/// A file that a kept version needs, with the hash (`key`) under which it is saved.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Wanted {
     pub(super) key: Digest,
@@ -37,17 +37,19 @@ pub(super) struct Wanted {
 }
 
 impl Wanted {
-    /// The key is the file's digest, or else a hash of its path, size and time. Stored files are named by their keys,
-    /// so this formula must never change.
+    /// Computes the key under which the file at `path` is saved: its digest, or else a hash of its path, size and time.
+    /// Saved files are named by their keys, so this formula must never change.
     pub(super) fn at(path: &RelativePath, file: File) -> Self {
         let described = || Digest::of(format!("no digest\0{path}\0{}\0{}", file.size, file.mtime_ns).as_bytes());
         Self { key: file.digest.unwrap_or_else(described), file }
     }
 
+    /// Returns a listed file with its key, or `None` for a directory or link.
     pub(super) fn of(row: &Listed) -> Option<Self> {
         if let Entry::File(file) = row.entry { Some(Self::at(&row.path, file)) } else { None }
     }
 
+    /// Returns the name under which the file is saved: its key in hexadecimal.
     pub(super) fn name(&self) -> RelativePath {
         name_of(self.key)
     }
@@ -57,7 +59,8 @@ pub(super) fn name_of(digest: Digest) -> RelativePath {
     RelativePath::parse(&digest.to_string()).expect("hexadecimal digits are a valid name")
 }
 
-/// Whether an error means that a path has no file, also because a file or a link has replaced a directory above it.
+/// Whether an error means that there is no file at a path. That includes the case that a file or link has replaced a
+/// directory above it.
 pub(super) fn is_gone(error: &TransferError) -> bool {
     matches!(error, TransferError::NotFound { .. } | TransferError::BadEntry { .. })
         || matches!(error, TransferError::Io { source, .. } if matches!(source.kind(), ErrorKind::NotADirectory | ErrorKind::Other))
@@ -72,7 +75,8 @@ pub(super) async fn file_at(backend: &dyn Reader, path: &RelativePath) -> Result
     }
 }
 
-/// Lists an area into `file`. An area that does not exist is empty.
+/// Lists the directory of a copy's saved files into a listing at `file`. A directory that does not exist counts as
+/// empty.
 pub(super) async fn list_area(backend: Arc<dyn Reader>, file: &Path) -> Result<Listing, TransferError> {
     match Listing::of(file, &[OpenMount { path: RelativePath::root(), backend }], Detail::Tags).await {
         Err(TransferError::NotFound { .. }) => Listing::create(file),
@@ -80,6 +84,7 @@ pub(super) async fn list_area(backend: Arc<dyn Reader>, file: &Path) -> Result<L
     }
 }
 
+/// The directory in which a copy saves the files that only its earlier versions need.
 pub(super) struct Area {
     pub(super) backend: Arc<dyn StorageBackend>,
     created: OnceCell<()>,
@@ -95,6 +100,7 @@ impl Area {
         list_area(self.backend.clone(), file).await
     }
 
+    /// Waits for one of the `BUFFERS` permits, which bound the memory for reading files.
     async fn buffer(&self) -> Result<SemaphorePermit<'_>, TransferError> {
         self.buffers.acquire().await.map_err(|_| TransferError::Cancelled { op: "keep a file" })
     }
@@ -105,7 +111,8 @@ impl Area {
         read_digest(backend, &found.path, &found.tag, found.entry.totals().bytes).await
     }
 
-    /// The file at a path of any backend, if reading it shows that it is the wanted one.
+    /// Reads the file at `path` in any backend, and returns it if it has the `wanted` contents. Returns `None` if it is
+    /// missing, different or damaged.
     pub(super) async fn verified(
         &self,
         backend: &dyn Reader,
@@ -123,8 +130,8 @@ impl Area {
         }
     }
 
-    /// Creates the area. If it is a directory, only the agent may enter it, because its files are no longer protected
-    /// by their original directories.
+    /// Creates the directory for the saved files with mode 700, because their original directories no longer protect
+    /// them. Does nothing in an object store.
     async fn create(&self) -> Result<(), TransferError> {
         let top = RelativePath::root();
         if self.backend.capabilities().has_directories() && self.backend.directory_mode(&top).await? != Some(0o700) {
@@ -135,8 +142,10 @@ impl Area {
         Ok(())
     }
 
-    /// Stores a file that is known to be the wanted one, verifies it and makes it durable. An existing file of that
-    /// name is replaced, because a power failure may have left it unfinished.
+    /// Saves the file `found` in `from` under its key, verifies it and makes it durable. The caller must know that it
+    /// is the `wanted` file.
+    ///
+    /// An existing file of that name is replaced, because a power failure may have left it unfinished.
     pub(super) async fn store(
         &self,
         from: &dyn Reader,
@@ -146,11 +155,13 @@ impl Area {
     ) -> Result<(), TransferError> {
         self.created.get_or_try_init(|| self.create()).await?;
         let name = wanted.name();
+        // A hard link, or a server-side copy that the store has verified, needs no further check.
         if (method == Method::Link && self.backend.hard_link(&name, from, found).await?)
             || (wanted.file.digest.is_none() && Box::pin(self.copy_proven(from, found, wanted)).await?)
         {
             return self.backend.sync(&[name]).await;
         }
+        // Otherwise copy the file, and read it back unless the store has checked it.
         let digest = match wanted.file.digest {
             Some(digest) => digest,
             None => self.digest(from, found).await?,

@@ -1,4 +1,4 @@
-//! Adds versions to those that a copy keeps: from another place, or from the files that the copy has already.
+//! Adds versions to those that a copy keeps: from another copy, or from the files that this copy has already.
 
 use std::cmp::Ordering;
 use std::sync::OnceLock;
@@ -16,12 +16,14 @@ use crate::gate::Permit;
 use crate::records::listing::{Listed, built};
 use crate::{BlockStore, TransferError};
 
-/// Saves the files in which the version `root` differs from `base`, the copy's current manifest, in the area for kept
-/// versions that `permit` covers. They are read at their paths in `source`. A file that is lost there does not stop the
-/// others.
+/// Adds the version `root` to those that a copy keeps, by saving the files in which it differs from `base`, the copy's
+/// current manifest.
+///
+/// The files are read from `source`, and saved in the directory that `permit` covers. A file that is lost in `source`
+/// does not stop the others. The returned inventory names one such file.
 ///
 /// # Errors
-/// Backend errors, or a missing block. The same call resumes.
+/// Fails on an error of a backend, or if a block of a manifest is missing. Repeating the call resumes the work.
 pub fn import<'a>(
     permit: &'a Permit,
     root: Root,
@@ -32,6 +34,7 @@ pub fn import<'a>(
     async move {
         let keeper = &Keeper::open(&Keep { area: permit.target().clone(), roots: vec![root] }, blocks)?;
         let lost = &OnceLock::new();
+        // Always returns `true`, so that the search goes on after a lost file. The first lost file is noted in `lost`.
         let fetch = |row: Listed, wanted| {
             async move {
                 if !import_file(keeper, source, &row.path, wanted).await? {
@@ -51,8 +54,11 @@ pub fn import<'a>(
     .boxed()
 }
 
-/// Calls `import` for the files without digests that the other copy, `from`, has saved in its area. They are needed
-/// even if `base` has a file of the same path, size and time, because that file may have other contents.
+/// Calls `import` for each file without a digest that the other copy, `from`, has saved for its earlier versions.
+/// Returns the path of the first file for which `import` returns `false`.
+///
+/// Such a file is needed even if `base` has one with the same path, size and time, because that one may have other
+/// contents.
 pub(super) async fn import_rewritten<'a>(
     keeper: &Keeper,
     from: &KeptVersion,
@@ -67,8 +73,8 @@ pub(super) async fn import_rewritten<'a>(
     keeper.first_missing_of((from.root, base), has_other_key, import_if_stored).await
 }
 
-/// Imports one file, and returns whether the area has it afterwards. The file's digest is checked first, so that the
-/// area never stores other contents under that name.
+/// Saves one file from `source` for a kept version, unless it is saved already. Returns `false` if `source` no longer
+/// has the wanted contents, which are verified before anything is stored.
 async fn import_file(
     keeper: &Keeper,
     source: &dyn Reader,
@@ -98,8 +104,10 @@ const fn is_lost(error: &TransferError) -> bool {
     )
 }
 
-/// If `base` has every file of `root` at the same path, returns `root` completed with the digests from `base`. A file
-/// without a digest in `root` matches by size and time, as in a scan. Blocks the thread.
+/// Checks whether the version `base` has every file of `root` at the same path. If so, returns the manifest of `root`
+/// completed with the digests from `base`.
+///
+/// A file without a digest in `root` matches by size and time, as in a scan. Blocks the thread.
 pub fn covered_by(root: Root, base: Root, blocks: &BlockStore) -> Result<Option<Built>, TransferError> {
     blocks.in_batches(|put| build_covered(root, base, blocks, put))
 }
@@ -118,6 +126,7 @@ fn build_covered(
     for entry in walk(root, blocks.getter()) {
         let (path, mut entry) = entry.map_err(unreadable)?;
         if let Entry::File(file) = &mut entry {
+            // Both manifests are walked in path order, so advance `base` to this path.
             let in_base = loop {
                 let Some((base_path, in_base)) = present.next().transpose().map_err(unreadable)? else { break None };
                 match base_path.cmp(&path) {

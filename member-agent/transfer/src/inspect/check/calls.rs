@@ -2,7 +2,7 @@
 
 use fluvial_base::backends::{self, Permissions};
 
-/// One line of the report.
+/// A capability of a store that the check tries. Each has one line in the report.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Call {
     List,
@@ -24,7 +24,7 @@ pub(super) enum Call {
 /// The common prefix of Azure's data actions on blobs.
 const BLOBS: &str = "Microsoft.Storage/storageAccounts/blobServices/containers/blobs";
 
-/// In the order of the report: the call, its name, and its permission in S3, GCS, Azure and OSS.
+/// All calls in the order of the report, each with its name and the permission that it needs in S3, GCS, Azure and OSS.
 #[rustfmt::skip]
 pub(super) const CALLS: &[(Call, &str, [&str; 4])] = &[
     (Call::List, "list", ["ListBucket", "objects.list", "read", "ListObjects"]),
@@ -57,7 +57,8 @@ impl Call {
     }
 }
 
-/// The full name of a permission of [`CALLS`]; `None` if the store has no such names.
+/// Picks from a row of [`CALLS`] the permission for the cloud with this URI `scheme`, and returns its full name.
+/// Returns `None` if the scheme is not that of an object store.
 pub(super) fn permission(scheme: &str, [s3, gcs, azure, oss]: [&str; 4]) -> Option<String> {
     Some(match backends::store(scheme)?.permissions {
         Permissions::S3 => format!("s3:{s3}"),
