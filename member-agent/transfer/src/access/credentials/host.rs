@@ -234,13 +234,14 @@ pub(super) fn unsendable() -> Failure {
 
 /// Whether the URL has the well-known address of some cloud's metadata service.
 pub(super) fn is_metadata(url: &Url) -> bool {
-    // Alibaba Cloud's service is at 100.100.100.200, and AWS's IPv6 addresses are in fd00:ec2::/32.
+    // Alibaba Cloud's service is at 100.100.100.200, and the IPv6 prefixes are those of AWS and Google.
     let is_known = |address: std::net::Ipv4Addr| address.is_link_local() || address.octets() == [100, 100, 100, 200];
     match url.host() {
         Some(url::Host::Domain(name)) => matches!(name.trim_end_matches('.'), "metadata" | "metadata.google.internal"),
         Some(url::Host::Ipv4(address)) => is_known(address),
         Some(url::Host::Ipv6(address)) => {
-            address.segments().starts_with(&[0xfd00, 0xec2]) || address.to_ipv4_mapped().is_some_and(is_known)
+            matches!(address.segments(), [0xfd00, 0xec2, ..] | [0xfd20, 0xce, ..])
+                || address.to_ipv4_mapped().is_some_and(is_known)
         }
         None => false,
     }
@@ -343,6 +344,13 @@ mod tests {
         ] {
             let failure = refusal("it", StatusCode::from_u16(status).unwrap(), body.as_bytes());
             assert_eq!((failure.kind, failure.why), (kind, format!("it answered {shown}")));
+        }
+    }
+
+    #[test]
+    fn the_ipv6_addresses_of_metadata_services_are_recognised() {
+        for (address, expected) in [("fd00:ec2::254", true), ("fd20:ce::254", true), ("fd20:cf::254", false)] {
+            assert_eq!(is_metadata(&Url::parse(&format!("http://[{address}]/")).unwrap()), expected, "{address}");
         }
     }
 
