@@ -33,8 +33,11 @@ impl Core {
             return;
         };
         let seen = seen.get_or_insert_default();
-        let room = MAX_NAMED.saturating_sub(seen.len());
-        seen.extend(pods.into_iter().take(room));
+        for pod in pods {
+            if seen.len() < MAX_NAMED {
+                seen.insert(pod);
+            }
+        }
     }
 
     /// Reports that a relay serves its sources. If any are PVCs, it keeps running, and reports again whenever another
