@@ -28,7 +28,7 @@ struct Bed {
 }
 
 impl Bed {
-    /// A hub and a data directory that has joined.
+    /// Starts a hub, and joins a new agent data directory to it.
     async fn new() -> Self {
         let bed = Self { hub: Hub::start().await, dir: tempfile::tempdir().unwrap() };
         fs::create_dir(bed.path("source")).unwrap();
@@ -134,7 +134,7 @@ async fn forgotten(data: &Path, id: &str) {
         Ok(ledger.query_row("SELECT COUNT(*) FROM assignments WHERE id = ?1", [id], |row| row.get(0))?)
     };
     let gone = async {
-        // A copy that was made in the middle of a change cannot be read.
+        // A copy of the ledger that was taken during a write may be unreadable, so retry on errors too.
         while !matches!(count(), Ok(0)) {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
@@ -154,7 +154,7 @@ fn stamps(dir: &Path) -> Vec<(std::ffi::OsString, u64, i64, i64)> {
     entries.filter_map(|entry| stamp(entry.ok()?)).collect()
 }
 
-/// Drops the agent as soon as half of the files are there; returns what was there then.
+/// Simulates a crash by dropping the agent once half of the files are in `dir`. Returns the `stamps` of those files.
 async fn crash_in_mid_copy(running: RunningAgent, dir: &Path) -> Vec<(std::ffi::OsString, u64, i64, i64)> {
     let half = async {
         while stamps(dir).len() < 20 {
@@ -170,7 +170,7 @@ async fn crash_in_mid_copy(running: RunningAgent, dir: &Path) -> Vec<(std::ffi::
     written
 }
 
-/// Whether no file is below a directory, which others may be emptying meanwhile.
+/// Whether a directory has no files at any depth. Read errors are ignored, because the agent may be emptying it.
 fn is_empty(dir: &Path) -> bool {
     fs::read_dir(dir).into_iter().flatten().flatten().all(|entry| entry.path().is_dir() && is_empty(&entry.path()))
 }
@@ -260,7 +260,7 @@ async fn migration_resumes_after_crash_and_runs_once() {
         let contents: Vec<u8> = (0..1 << 20).map(|at: u32| (at.wrapping_mul(number + 1) >> 3) as u8).collect();
         bed.write(&format!("dir/{number}"), &contents);
     }
-    // Without a limit, the second half could be copied between two looks at the target.
+    // Limit the copy's rate. Otherwise it could finish between two polls of the target, before the test interrupts it.
     let rate = Rate { operation: bed.migrate().operation, bytes_per_second: Some(8 << 20) };
     bed.hub.with(|memory| memory.rates = Some(Rates { lease_ms: 600_000, rates: vec![rate] }));
     let running = agent(&bed.data()).await;
@@ -330,7 +330,7 @@ async fn finished_copy_is_kept_if_the_hub_accepts_it_while_it_is_run_again() {
     let agent = agent(&bed.data()).await;
     let id = bed.hub.assign(Work::Migrate(bed.migrate()));
     bed.hub.report(&id, "a finished copy", migrated(MigratePhase::Done)).await;
-    // An edit that keeps the next generation from reporting `Done`.
+    // Reassign the work with an invalid number of streams, so that its next generation reports `Failed`, not `Done`.
     bed.hub.assign(Work::Migrate(MigrateWork { streams: u32::MAX, ..bed.migrate() }));
     bed.hub.report(&id, "another report", migrated(MigratePhase::Failed)).await;
     bed.hub.withdraw(&id);

@@ -53,7 +53,8 @@ struct Bed {
 }
 
 impl Bed {
-    /// `serves` gets the folder and the name of each call before it is served, and says whether the agent has that call.
+    /// Runs `check` against a relay. `serves` receives the folder and each call's name before the call is served, and
+    /// returns whether the serving agent supports that call.
     async fn run(serves: fn(&Path, &str) -> bool, check: impl AsyncFnOnce(Self)) {
         let disk = tempfile::tempdir().unwrap();
         let authority = Authority::generate(domain(), Timestamp::now()).unwrap();

@@ -1,4 +1,4 @@
-//! What a pod exports of a claim.
+//! Tests what a pod exports from a persistent volume claim.
 
 use std::fs;
 use std::os::unix::fs::symlink;

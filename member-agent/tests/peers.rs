@@ -43,7 +43,7 @@ fn node(cluster: &str, name: &str) -> Identity {
     Identity::Node { cluster: cluster.to_owned(), name: name.to_owned() }
 }
 
-/// One machine: its source, its cache, its identity.
+/// A simulated machine with its own source directory, cache and certificate.
 struct Machine {
     bed: Bed,
     state: TempDir,
@@ -106,7 +106,7 @@ impl Machine {
         (server, Node { name: self.name.clone(), address, capacity_bytes: 1, ..Node::default() })
     }
 
-    /// Prepares the version in a cache.
+    /// Scans this machine's file into a version, prepares `cache` to fetch it on demand, and returns the cache request.
     async fn prepare(&self, cache: &NodeCache, digested: bool) -> fluvial_engine::CacheRequest {
         let request = self.bed.request("set", self.bed.version(&[FILE], digested));
         let request = fluvial_engine::CacheRequest { on_demand: true, ..request };
@@ -118,7 +118,7 @@ impl Machine {
         self.bed.remove(FILE);
     }
 
-    /// The one complete file of the cache.
+    /// Returns the path of the only complete file in this machine's cache.
     fn object(&self) -> PathBuf {
         let shelves = fs::read_dir(self.state.path().join("cache/objects")).unwrap().flatten();
         let objects = shelves.flat_map(|shelf| fs::read_dir(shelf.path()).unwrap().flatten());
@@ -197,7 +197,7 @@ async fn files_without_digest_are_shared_only_if_versions_match() {
     let path = RelativePath::parse(FILE).unwrap();
     let _open = cache.open(&theirs.dataset.uid, theirs.root, &path).await.unwrap();
 
-    // Another file with the same name, size and time on another machine.
+    // The asking node has a file with the same name, size and mtime as the owner's, but with different contents.
     let asker = machine(&authority, &node("a", "asker"));
     let mut other = contents();
     other[7] ^= 1;

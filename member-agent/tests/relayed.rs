@@ -96,7 +96,7 @@ impl Source for Bucket {
     }
 }
 
-/// Runs `check` with a relay to an agent that serves a [`Bucket`], or that has other `routes`.
+/// Runs `check` with a relay to an agent. The agent serves `routes` if they are given, and otherwise a [`Bucket`].
 async fn relayed(routes: Option<Routes>, check: impl AsyncFnOnce(RelayBackend)) {
     let authority = Authority::generate(domain(), Timestamp::now()).unwrap();
     let mut source = Agent::new(&authority, "source");

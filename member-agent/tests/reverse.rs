@@ -31,7 +31,7 @@ use tonic::service::Routes;
 const DEADLINE: Duration = Duration::from_secs(60);
 pub const OPERATION: &str = "op-1";
 
-/// A relay that no hub takes part in.
+/// Returns the settings of a relay that connects directly to `cluster`'s agent at `address`, not through a hub.
 pub fn direct(cluster: &str, address: &str) -> Relay {
     Relay { cluster: cluster.to_owned(), address: address.to_owned(), ..Relay::default() }
 }
@@ -82,7 +82,7 @@ impl Agent {
         (port.serve(self.handler.clone()).unwrap(), address)
     }
 
-    /// Serves a folder with one file to `peer`, for as long as the result is kept.
+    /// Serves a folder with one file to the cluster `peer`, until the returned guard is dropped.
     fn serve(&self, operation: &str, peer: &str) -> impl Drop + use<> {
         let folder = self.disk.path().join("source");
         fs::create_dir_all(&folder).unwrap();
@@ -118,7 +118,7 @@ async fn read(connections: &Arc<Connections>) -> Result<String, TransferError> {
     Ok(String::from_utf8(data.to_vec()).unwrap())
 }
 
-/// Reads until it succeeds.
+/// Reads the served file over `connections`, retrying transient errors until `DEADLINE`, and returns its contents.
 async fn read_at_last(connections: &Arc<Connections>) -> String {
     let started = Instant::now();
     loop {
@@ -130,7 +130,7 @@ async fn read_at_last(connections: &Arc<Connections>) -> String {
     }
 }
 
-/// Reads until it fails.
+/// Waits for the relay connection to be cut: reads the served file repeatedly, and returns the first error.
 async fn cut(connections: &Arc<Connections>) -> TransferError {
     let started = Instant::now();
     loop {
@@ -205,7 +205,7 @@ async fn revocation_at_either_end_closes_the_connection() {
             b.deny("a")
         }
         cut(&connections).await;
-        // A redial happens within a second, so there is no need for the reader's full timeout.
+        // An agent redials within a second, so five seconds are enough to show that the revoked peer cannot reconnect.
         let still = tokio::time::timeout(Duration::from_secs(5), read(&connections)).await;
         assert!(!matches!(still, Ok(Ok(_))), "{revoking} revoked its peer, but the peer reconnected");
     }
@@ -235,7 +235,8 @@ async fn the_ranges_of_one_read_use_all_connections_whichever_side_dials() {
         let connections = b.handler.awaited.connections(&b.dialler, &direct("a", address), OPERATION).unwrap();
         let backend = RelayBackend::new(connections, "the source".to_owned(), 0);
         let started = Instant::now();
-        // A connection's first call is an empty batch.
+        // Read until every connection has carried data. Its first call is only an empty batch, so it needs more than
+        // one.
         while calls.lock().unwrap().values().filter(|calls| **calls > 1).count() < CONNECTIONS {
             assert!(started.elapsed() < DEADLINE, "{calls:?}");
             backend.read(&RelativePath::parse("file").unwrap(), None, 0, 24 << 20).await.unwrap();

@@ -1,4 +1,4 @@
-//! What backups and restores cost, counted so that the machine does not matter.
+//! Tests the cost of backups and restores by counting operations, so that results do not depend on the machine's speed.
 
 use std::fs;
 
@@ -6,7 +6,8 @@ use fluvial_backup::{Restore, Save, save};
 
 use crate::support::{Bench, describe, files_below, noise};
 
-/// Backs up and restores different small files in as many directories, and returns how many blobs the restore has read.
+/// Backs up and restores `directories` directories of `files_in_each` distinct small files, and returns how many blobs
+/// the restore read.
 async fn blob_reads(bench: &Bench, directories: usize, files_in_each: usize) -> u64 {
     let name = format!("{directories}-{files_in_each}");
     let source = bench.path("source").join(&name);

@@ -58,7 +58,7 @@ async fn restic_locks_are_respected_and_stale_ones_removed() {
     let bench = Bench::new().await;
     fs::write(bench.path("source/f"), noise(1, 1000)).unwrap();
     let locks = || files_below(&bench.path("repository/locks"));
-    // A live restic, halted while it holds its lock.
+    // Start a real restic backup that waits for its standard input, so that it keeps holding its repository lock.
     let mut restic = std::process::Command::new("restic")
         .args(["--no-cache", "--repo", bench.path("repository").to_str().unwrap(), "backup", "--stdin"])
         .env("RESTIC_PASSWORD", PASSWORD)
@@ -227,7 +227,7 @@ async fn a_lost_pack_fails_backups_and_restores_until_the_index_is_repaired() {
     let pack_id = &pack.file_name().unwrap().to_str().unwrap()[..8];
     assert!(problems.iter().any(|problem| problem.contains(pack_id)), "{problems:?}");
 
-    // This is the earlier name of `repair index`, which every release of restic knows.
+    // `rebuild-index` is the older name of `repair index`, and works in every release of restic.
     bench.restic(&["rebuild-index"]).unwrap();
     bench.save(&source).await.unwrap();
     bench.restore("restored", "latest", &[]).await.unwrap();

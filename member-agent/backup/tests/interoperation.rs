@@ -146,7 +146,7 @@ async fn a_second_backup_reads_and_adds_only_what_changed() {
     assert_eq!(unchanged.bytes_read, 0, "nothing is read again");
     assert!(bench.repository_bytes() - first < 16_384, "{}", bench.repository_bytes() - first);
 
-    // The same bytes under another name, and some bytes in the middle of a large file.
+    // To test deduplication, add an exact copy of a large file, and a copy with ten bytes changed in the middle.
     fs::copy(source.join("deep/a/b/c/d/large.bin"), source.join("copy.bin")).unwrap();
     let mut large = noise(2, 9 << 20);
     large[5 << 20..(5 << 20) + 10].copy_from_slice(b"0123456789");
@@ -174,7 +174,7 @@ async fn manifest_detects_changes_with_same_size_and_mtime() {
     home("one", "a");
     home("two", "b");
     let one = bench.save(&bench.path("a")).await.unwrap();
-    // Get a manifest with digests by backing the home up to another repository.
+    // Get a manifest with digests for the directory `b` by backing it up to another repository.
     let elsewhere = Bench::new().await;
     let two = elsewhere.save(&bench.path("b")).await.unwrap();
     let copy = |hash: &_| elsewhere.blocks.getter()(hash).inspect(|block| bench.blocks.put_all(&[block]).unwrap());
@@ -187,7 +187,7 @@ async fn manifest_detects_changes_with_same_size_and_mtime() {
     bench.restore("restored", "latest", &[]).await.unwrap();
     assert_eq!(fs::read(bench.path("restored/f")).unwrap(), b"two");
 
-    // A home that differs from its manifest is rejected, and no snapshot is written.
+    // A source directory that differs from its manifest is rejected, and no snapshot is written.
     home("tow", "b");
     job.dataset.name = "other".to_owned();
     let refused = fluvial_backup::save(job, &bench.blocks, Default::default(), Default::default()).await.unwrap_err();
@@ -206,7 +206,7 @@ async fn prune_applies_retention_and_frees_space() {
         fs::write(source.join("f"), noise(10 + round, 4 << 20)).unwrap();
         bench.save(&source).await.unwrap();
     }
-    // restic has more snapshots than the policy would keep.
+    // Let restic make more snapshots of its own than the retention policy would keep.
     for _ in 0..3 {
         bench.restic(&["backup", bench.path("blocks").to_str().unwrap()]).unwrap();
     }
@@ -257,7 +257,7 @@ async fn no_restore_gives_a_setuid_or_setgid_file() {
     bench.restore("new", "latest", &[]).await.unwrap();
     assert_eq!([mode("by-restic/team/bert/tool"), mode("new/tool")], [0o755; 2]);
 
-    // An older snapshot has the bits in its tree and in its root.
+    // Imitate an older snapshot, which has the setuid and setgid bits in both its restic tree and Fluvial's manifest.
     let tool = bench.path("by-restic/team/bert/tool");
     fs::set_permissions(&tool, fs::Permissions::from_mode(0o6755)).unwrap();
     fs::File::open(&tool).unwrap().set_modified(std::time::UNIX_EPOCH).unwrap();
@@ -290,7 +290,8 @@ async fn restic_cuts_a_file_where_we_do_and_rebuilds_the_index_from_our_packs() 
 
     let before = bench.repository_bytes();
     bench.restic(&["backup", bench.path("source").to_str().unwrap()]).unwrap();
-    // About one boundary in 16,000 differs, because restic's rolling hash begins a byte later.
+    // Allow the repository to grow a little: about one chunk boundary in 16,000 differs from restic's, whose rolling
+    // hash begins a byte later.
     assert!(bench.repository_bytes() - before < 12 << 20, "{before} bytes became {}", bench.repository_bytes());
 }
 

@@ -17,10 +17,10 @@ use tokio::sync::mpsc;
 
 use crate::support::{Bench, describe, files_below, noise};
 
-/// A file of two parts.
+/// The size in bytes of a file that is large enough to be read in two parts.
 const LARGE: usize = 5 << 20;
 
-/// A directory that calls a hook before each read, with its offset, and before each lookup.
+/// A reader of a directory that calls a test's hook before each lookup, and before each read with the read's offset.
 struct Hooked<H> {
     inner: Arc<dyn Reader>,
     detail: Detail,
@@ -171,7 +171,7 @@ async fn bad_files_are_reported_and_the_next_backup_reads_only_them() {
 
 #[test]
 fn closed_directory_costs_nothing_of_the_rest() {
-    // Root may read everything, so the threads give that up. For other users this does nothing.
+    // Root can read every file, so the runtime's threads access files as `nobody`. Without root, this has no effect.
     let as_nobody = || _ = nix::unistd::setfsuid(nix::unistd::Uid::from_raw(65_534));
     let test = async {
         let bench = bench_with("fine secret").await;
@@ -272,7 +272,8 @@ async fn the_attempt_after_an_outage_stores_only_what_is_missing() {
 async fn an_unchanged_file_whose_chunks_are_lost_is_saved_again() {
     let bench = bench_with("large small").await;
     bench.save(&bench.path("source")).await.unwrap();
-    // The catalog files share the first backup's pack, so the parent must be the second one.
+    // The first backup's pack, which is deleted below, also holds that snapshot's catalog files. So make a second
+    // snapshot to serve as the next backup's parent.
     fs::write(bench.path("source/new"), "new").unwrap();
     bench.save(&bench.path("source")).await.unwrap();
     let packs = files_below(&bench.path("repository/data"));

@@ -1,4 +1,4 @@
-//! Two namespaces of one name, one after the other, in one repository.
+//! Tests backups of a namespace and of a later namespace with the same name, which share one repository.
 
 use std::fs;
 use std::sync::Arc;

@@ -57,7 +57,7 @@ impl Folder {
         work(&Request { root, blocks: &self.blocks, cache: &self.directory.path().join("cache"), basis: "" })
     }
 
-    /// Also returns the number of requests.
+    /// Describes the folder's contents within `budget`. Returns the description and how many requests it used.
     fn describe_within(&self, budget: Budget) -> (Contents, u64) {
         let (root, sources) = self.scan(budget);
         let contents = self.with_request(root, |request| describe(request, "", &sources).unwrap());
@@ -69,14 +69,14 @@ impl Folder {
     }
 }
 
-/// A table as `ROWS: NAME TYPE, …`.
+/// Formats a table's row count and columns as `ROWS: NAME TYPE, …`.
 fn summary(table: &Table) -> String {
     let columns: Vec<_> = table.columns.iter().map(|column| format!("{} {}", column.name, column.data_type)).collect();
     let rows = table.rows.map_or("?".to_owned(), |rows| rows.to_string());
     format!("{}{rows}: {}", if table.rows_estimated { "~" } else { "" }, columns.join(", "))
 }
 
-/// What is found in a single file: its table, the reason for skipping it, or nothing.
+/// Describes a dataset of one file. Returns the summary of its table, the reason for skipping it, or an empty string.
 fn found_in(name: &str, bytes: impl AsRef<[u8]>) -> String {
     let contents = Folder::new(&[(name, bytes)]).describe();
     let reasons = contents.skipped.into_iter().map(|skipped| skipped.reason);

@@ -20,7 +20,7 @@ const CURRENT: &str = "t/metadata/00002-b.metadata.json";
 #[derive(Default, Clone)]
 struct Tree {
     files: RefCell<BTreeMap<String, Bytes>>,
-    /// The writes that succeed, if not all do.
+    /// How many more writes succeed before writes begin to fail. `None` means that all succeed.
     writes_left: Cell<Option<usize>>,
 }
 
@@ -95,7 +95,8 @@ fn avro(codec: &str, fields: &Json, records: &[Json]) -> Vec<u8> {
     writer.into_inner().unwrap()
 }
 
-/// Two data files in different spellings, deletes of each kind, and a snapshot whose files are gone.
+/// Builds an Iceberg table with two data files whose URIs are spelled differently, delete files of each kind, and a
+/// snapshot whose files are missing.
 fn table(codec: &str) -> Tree {
     let tree = Tree::default();
     let a = "s3a://old/lake/t/data/a";

@@ -44,9 +44,9 @@ pub struct Memory {
     pub revision: u64,
     /// By id: the revision of the last change, and the assignment, or `None` if unassigned.
     pub desired: BTreeMap<String, (u64, Option<(u64, Work)>)>,
-    /// The ids that a sync names as still assigned, without sending them.
+    /// The ids of assignments that a full sync lists as still assigned, without sending their contents.
     pub kept: Vec<String>,
-    /// The features that every assignment is said to need.
+    /// The agent features that this hub declares as required in every assignment.
     pub features: Vec<String>,
     pub refuse: Option<Status>,
     pub store_reports: bool,
@@ -59,7 +59,7 @@ pub struct Memory {
     pub blocks_put: usize,
     pub renewals: u32,
     pub asks: Vec<Ask>,
-    /// Sent once, so a restarted agent has no limit.
+    /// The bandwidth limits to send to the agent. They are sent only once, so a restarted agent has no limit.
     pub rates: Option<Rates>,
 }
 
@@ -184,7 +184,7 @@ impl Hub {
         });
     }
 
-    /// Waits until `seen` finds something.
+    /// Waits until `seen` returns `Some` for the hub's state, and returns that value.
     pub async fn until<T>(&self, what: &str, seen: impl Fn(&Memory) -> Option<T>) -> T {
         let mut changed = self.inner.changed.subscribe();
         let wait = async {
@@ -210,7 +210,7 @@ impl Hub {
         .await
     }
 
-    /// Joins a data directory.
+    /// Joins an agent to this hub, which stores the agent's credentials in `data_dir`.
     pub async fn join(&self, data_dir: &Path) {
         let config = JoinConfig {
             hub: format!("https://{}", self.address),

@@ -1,4 +1,5 @@
-//! The account of a pass: every entry at either end is in one class, and losses outlast passes.
+//! Tests how a sync pass accounts for entries: each entry of the source or target is counted in exactly one category,
+//! and what could not be copied is still reported by later passes.
 
 use std::fs;
 use std::sync::Arc;

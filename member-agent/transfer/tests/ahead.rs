@@ -1,4 +1,5 @@
-//! First passes, which write while they list. The system tests have buckets and relays as their sources.
+//! Tests a mirror's first pass, which starts writing files while it still lists the source. The sources here are
+//! directories; the system tests cover buckets and relays.
 
 use std::fs;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
@@ -16,7 +17,7 @@ use fluvial_transfer::{CopyContext, CopyJob, CopyReport, Journal, TransferError,
 use crate::support::hooked::{Call, Hooked};
 use crate::support::*;
 
-/// The listing of these tests waits at this entry, which is in its second page.
+/// The number of entries after which these tests pause the source's listing. It lies in the listing's second page.
 const WAITS_AT: usize = 1100;
 const FILES: usize = 1200;
 
@@ -27,7 +28,8 @@ fn fill(directory: &Path) {
     }
 }
 
-/// Runs a job whose source's listing waits until `may_go_on`. `hook` sees the calls to the source.
+/// Runs a copy whose source listing pauses after `WAITS_AT` entries until `may_go_on` returns true. `hook` sees each
+/// call to the source.
 async fn run(
     job: CopyJob,
     context: CopyContext,
@@ -40,7 +42,7 @@ async fn run(
     copy_between(job, context, vec![OpenMount { path: RelativePath::root(), backend }], target).await
 }
 
-/// Whether a context's copy has finished this many files.
+/// Returns a predicate that is true once the copy that runs with `context` has finished `files` files.
 fn has_done(context: &CopyContext, files: u64) -> impl Fn() -> bool + Send + Sync + use<> {
     let progress = context.progress.subscribe();
     move || progress.borrow().files_done >= files
@@ -163,7 +165,8 @@ async fn a_file_that_changes_or_vanishes_before_it_is_read_is_left_to_the_plan()
     assert_eq!((report.changes.added, report.files.count(FileReason::Vanished)), (FILES as u64 - 1, 1));
 }
 
-/// Stops a first pass to `copy` while its listing waits, after it has written the first page.
+/// Starts a first pass to the directory `copy`, and interrupts it after it has written the first page of the listing.
+/// Returns the job.
 async fn interrupt(bench: &Bench) -> CopyJob {
     fill(&bench.path("source"));
     let context = bench.context();
@@ -181,7 +184,7 @@ async fn interrupt(bench: &Bench) -> CopyJob {
     job
 }
 
-/// A file of the source that the target lacks.
+/// Returns the name of a source file that has not been copied to the target yet.
 fn unwritten(bench: &Bench) -> String {
     names(&bench.path("source")).into_iter().find(|name| !bench.path("copy").join(name).exists()).unwrap()
 }
@@ -195,7 +198,7 @@ async fn a_resumed_pass_writes_while_it_lists_and_ends_with_what_the_source_has_
     let written = names(&bench.path("copy"));
     fs::remove_file(source.join(&written[0])).unwrap();
     write(&source, &written[1], b"another version", 0o644, 2);
-    // The first page is in the same order as before, and now has files that the target lacks.
+    // Delete 30 copied files from the target, so that the next pass has files to write from its listing's first page.
     written[2..32].iter().for_each(|name| fs::remove_file(bench.path("copy").join(name)).unwrap());
     write(&bench.path("copy"), &unwritten(&bench), b"somebody else's", 0o644, 3);
 
@@ -272,7 +275,8 @@ async fn files_that_a_kill_has_left_unrecorded_count_as_the_copys() {
     let bench = Bench::new();
     let job = with_default_limit(interrupt(&bench).await);
     let written = names(&bench.path("copy"));
-    // Make a copy of the journal as it would be after a kill before the first file was recorded: with intents only.
+    // Save a copy of the journal as a kill before the first recorded file would leave it: with only the intents to
+    // write.
     let unrecorded = bench.path("unrecorded.sqlite");
     for suffix in ["", "-wal"] {
         fs::copy(bench.path(&format!("journal.sqlite{suffix}")), bench.path(&format!("unrecorded.sqlite{suffix}")))

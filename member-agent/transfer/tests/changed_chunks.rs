@@ -18,7 +18,7 @@ use tokio::sync::mpsc;
 
 use crate::support::*;
 
-/// Stands in for a relay, and counts the contents that would cross it.
+/// A fake relay that passes calls to `backend`, and counts the bytes of file contents that would cross the network.
 struct Counted {
     backend: Arc<dyn StorageBackend>,
     bytes: AtomicU64,

@@ -29,10 +29,10 @@ async fn copied(
     Ok((report, reads))
 }
 
-/// The tree's file and part counts, given S3's minimum part size of 5 MiB.
+/// The number of files in the test tree. `PARTS` is one more, because the largest file is uploaded in two parts.
 const FILES: usize = 54;
 const PARTS: usize = FILES - 1 + 2;
-/// Links of the tree: objects that hold their targets.
+/// The number of symlinks in the test tree. Each is stored as an object that contains the link's target.
 const LINKS: usize = 2;
 
 fn leave_out(wanted: &'static str) -> Act {
@@ -71,7 +71,8 @@ async fn unconfirmed_uploads_are_read_back() {
 async fn store_that_only_echoes_checksums_is_detected() {
     let minio = Minio::start();
     let (_, reads) = copied(&minio, Verify::Checksum, |asked| match asked.value(SUM) {
-        // Accept the probe's wrong checksum, as such a store would.
+        // Accept the deliberately wrong checksum of Fluvial's probe, like a store that echoes checksums without
+        // verifying them.
         Some(sum) if asked.target.contains(".fluvial-probe-") => Act::Answer(format!("200 OK\r\n{SUM}: {sum}")),
         _ => Act::Pass,
     })

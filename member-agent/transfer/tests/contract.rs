@@ -1,4 +1,4 @@
-//! The contract suite for all storage backends. This file has its part on writing.
+//! The contract tests that every storage backend must pass. This file has those for writing.
 
 pub mod reads;
 mod runs;
@@ -34,19 +34,19 @@ pub async fn listed(backend: &dyn Reader, detail: Detail) -> BTreeMap<RelativePa
     all
 }
 
-/// An awkward name ending in a newline, for backends that allow it.
+/// An awkward file name that ends in a newline, for backends that allow it.
 const ODD: &str = "d/ b\n";
-/// The variant for backends that trim whitespace from paths.
+/// An awkward file name that does not end in whitespace, for backends that trim whitespace from paths.
 const LESS_ODD: &str = "d/ b\n?%20#c";
-/// The variant for backends that reject newlines.
+/// An awkward file name without a newline, for backends that reject newlines.
 const LEAST_ODD: &str = "d/ b+?%20#c&<'\\";
 
-/// Runs the contract. `location` must be empty, and must accept the name `odd`.
+/// Runs the contract tests for writable backends. `location` must be empty, and must accept the file name `odd`.
 async fn holds(location: Location, odd: &str) {
     holds_behind(location, odd, |backend| backend).await;
 }
 
-/// Runs the contract with the backend wrapped by `behind`.
+/// Runs the contract tests for writable backends, with each opened backend wrapped by `behind`.
 async fn holds_behind(
     location: Location,
     odd: &str,
@@ -58,14 +58,14 @@ async fn holds_behind(
     let absent = backend.list(Detail::Full, sender).await;
     assert!(matches!(absent, Err(TransferError::NotFound { .. })), "{absent:?}");
 
-    // Small files, of odd names too, with their times and modes.
+    // Write small files with their times and modes, including some with awkward names.
     let mut tags = BTreeMap::new();
     for name in ["a", odd, "d/e/\u{fc}", "zero"] {
         let data = Bytes::from(if name == "zero" { String::new() } else { name.to_owned() });
         let tag = backend.put(&path(name), &file(data.len() as u64), &Attributes::default(), data).await.unwrap().tag;
         tags.insert(path(name), tag);
     }
-    // A multipart file, with parts out of order and one repeated.
+    // Upload a file in parts, sending them out of order and one of them twice.
     let part = backend.part_limits().smallest.max(64 << 10) as usize;
     let data = Bytes::from(bytes(5, 2 * part + 3));
     let large = path("large");
@@ -79,7 +79,7 @@ async fn holds_behind(
     }
     let tag = backend.complete(&large, &upload, &file(data.len() as u64), &receipts).await.unwrap().tag;
     tags.insert(large.clone(), tag);
-    // A link and an empty directory.
+    // Create a symlink and an empty directory.
     tags.insert(path("d/link"), backend.make_symlink(&path("d/link"), "../a").await.unwrap().tag);
     backend.make_directory(&path("empty"), true).await.unwrap();
     backend.sync(&[path("a"), path("zero")]).await.unwrap();
@@ -99,7 +99,7 @@ async fn holds_behind(
         (path("empty"), Entry::DIRECTORY),
     ]
     .into();
-    // Listing non-empty directories is optional.
+    // A backend need not list non-empty directories, so leave them out of the comparison.
     let found: BTreeMap<_, _> = all
         .values()
         .filter(|found| ![path("d"), path("d/e")].contains(&found.path))
@@ -123,7 +123,7 @@ async fn holds_behind(
     let missing = backend.stat(&path("d/not there")).await;
     assert!(matches!(missing, Err(TransferError::NotFound { .. })), "{missing:?}");
 
-    // Ranges, including at and past the end.
+    // Read byte ranges, including ranges at and past the end of the file.
     let tag = &tags[&large];
     let range = backend.read(&large, Some(tag), part as u64 - 1, 3).await.unwrap();
     assert_eq!(range, data.slice(part - 1..part + 2));
@@ -131,7 +131,7 @@ async fn holds_behind(
     assert_eq!(backend.read(&large, Some(tag), data.len() as u64 + 9, 5).await.unwrap(), Bytes::new());
     assert_eq!(backend.read(&path("zero"), Some(&tags[&path("zero")]), 0, 1).await.unwrap(), Bytes::new());
 
-    // A new version gets a new token, and reads with the old one fail.
+    // Overwriting a file changes its version tag, and reads with the old tag then fail.
     let old = &tags[&path("a")];
     let new = backend.put(&path("a"), &file(1), &Attributes::default(), Bytes::from_static(b"b")).await.unwrap().tag;
     assert_ne!(&new, old);

@@ -163,7 +163,7 @@ async fn the_next_copy_of_a_series_reads_only_what_changed() {
         assert_eq!(run("1").await, (LARGE + 3, 0));
 
         fs::remove_file(source.join("removed")).unwrap();
-        // The same size and time, and other bytes.
+        // Replace a file with one that has the same size and mtime but different contents.
         write(&source, "new", b"33", 0o644, 1);
         fs::rename(source.join("new"), source.join("edited")).unwrap();
         write(&source, "added", b"4444", 0o644, 1);

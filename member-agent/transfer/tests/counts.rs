@@ -1,11 +1,12 @@
-//! What one more small file costs in a first pass between folders. These counts hold the speed on any machine.
+//! Counts the system calls and SQL statements that each small file adds to a first pass between folders. Unlike
+//! timings, these counts catch slowdowns on any machine.
 
 use std::fs;
 use std::process::Command;
 
 use crate::support::*;
 
-/// More than a page, so that the pass writes while it lists.
+/// The number of files to copy. It exceeds one listing page, so that the pass starts writing while it still lists.
 const FILES: usize = 1500;
 
 struct Costs {

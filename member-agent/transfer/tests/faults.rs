@@ -89,7 +89,7 @@ async fn a_batch_of_small_files_notices_damage_and_copies_a_changed_file_as_it_i
     let error = copy_between(one_stream("damaged"), bench.context(), open(&source), target).await.unwrap_err();
     assert!(matches!(error, TransferError::DigestMismatch { .. } | TransferError::Changed { .. }), "{error:?}");
 
-    // The two files follow each other in one batch.
+    // Change file `1` when the hook sees file `0`, which comes just before it in the same batch.
     let change: Hook = Box::new(move |path, _| {
         if path.as_str() == "0" {
             write(&root, "1", b"changed", 0o600, 99);

@@ -241,7 +241,7 @@ async fn an_exact_mirror_loses_what_the_source_lacks_within_the_limit() {
 // Promise: sync/delete-foreign
 #[tokio::test(flavor = "multi_thread")]
 async fn an_exact_mirror_loses_special_files_and_names_that_are_not_utf8() {
-    // With many files, the last pass starts from the listings of the one before.
+    // Run with few files and with many. With many, the last pass reuses the listings that the previous pass saved.
     for others in [0, 1100] {
         let bench = Bench::new();
         let root = bench.path("source");
@@ -320,7 +320,8 @@ async fn temporary_files_of_an_earlier_pass_go_before_the_first_write() {
 // Promise: sync/lost-metadata
 #[tokio::test(flavor = "multi_thread")]
 async fn hard_links_acls_and_extended_attributes_are_reported() {
-    // Version 2, and the entries for the owner, the user 1, the group, the mask and all others.
+    // A POSIX ACL in Linux's binary format: version 2, then entries for the owner, user 1, the group, the mask and
+    // others.
     const ACL: &[u8] = b"\x02\0\0\0\x01\0\x06\0\0\0\0\0\x02\0\x04\0\x01\0\0\0\x04\0\x04\0\0\0\0\0\x10\0\x04\0\0\0\0\0\x20\0\0\0\0\0\0\0";
     let bench = Bench::new();
     let root = bench.path("source");
@@ -335,7 +336,8 @@ async fn hard_links_acls_and_extended_attributes_are_reported() {
     }
     let mut source = local(&root);
     source.selection.reports_losses = true;
-    // The later passes have nothing to copy, the last one lists only one file, and the losses remain.
+    // Run three passes. The later two have nothing to copy and the last lists only one file, but each must still report
+    // what the first could not preserve.
     let mut previous = None;
     for (added, changed_prefixes) in [(6, Vec::new()), (0, Vec::new()), (0, vec!["plain".to_owned()])] {
         let job = mirror(&source, &local(&bench.path("target")), previous.as_ref());

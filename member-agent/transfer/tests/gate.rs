@@ -1,4 +1,5 @@
-//! The gate against real stores: places with two names, and claims that fence a stale or foreign writer.
+//! Tests the checks that guard a target before it is written, against real stores: one location under two names, and
+//! ownership claims that shut out a stale or foreign writer.
 
 use std::fs;
 use std::os::unix::fs::symlink;

@@ -1,4 +1,4 @@
-//! A directory as a target that others use meanwhile.
+//! Tests of copies into a directory that other programs use at the same time.
 
 use std::fs;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, symlink};
@@ -88,7 +88,8 @@ fn owner_writes_in_read_only_directories() {
     let bench = Bench::new();
     fs::set_permissions(bench.path(""), fs::Permissions::from_mode(0o777)).unwrap();
     let mut runtime = tokio::runtime::Builder::new_current_thread();
-    // Takes root's privileges from the blocking threads. It does nothing for other users.
+    // Make the runtime's threads access files as `nobody`, since root ignores permissions. Without root, this has no
+    // effect.
     runtime.enable_all().on_thread_start(|| _ = setfsuid(Uid::from_raw(65534)));
     runtime.build().unwrap().block_on(async {
         let backend = local(&bench.path("mirror")).open_in_place().unwrap();

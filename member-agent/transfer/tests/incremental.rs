@@ -111,7 +111,8 @@ async fn full_and_partial_scans_report_each_rewrite_once() {
         write(&root, "directory/file", b"one", 0o644, 1);
         let mut last = rescan(&blocks, &source, None).await;
         assert!(!last.has_rewrites);
-        // Only a full scan finds this file, which shows that a partial one was really partial.
+        // Add a file without reporting it as changed. Only a full scan finds it, so its absence proves that a scan was
+        // partial.
         write(&root, "unreported", b"", 0o644, 1);
 
         for (contents, mtime_ns, is_rewrite) in
@@ -128,7 +129,7 @@ async fn full_and_partial_scans_report_each_rewrite_once() {
     }
 }
 
-/// Also returns how many read and write calls the work has made: those for blocks, and for pages of listings and the journal.
+/// Runs `work`, and returns its result and how many read and write calls it made for blocks, listings and the journal.
 fn counted<T: Send + 'static>(work: impl Future<Output = T> + Send + 'static) -> (T, u64) {
     let calls = Arc::new(AtomicU64::new(0));
     let sum = calls.clone();
@@ -180,7 +181,8 @@ fn one_change_costs_the_same_among_five_times_as_many_files() {
         });
         calls[0].min(calls[1])
     });
-    // Reading one listing once more would take 300 calls.
+    // The larger dataset may cost up to 150 more calls. That is half of what one more read of a whole listing would
+    // cost.
     eprintln!("{small} and {large} calls");
     assert!(small > 0 && large < small + 150);
 }

@@ -1,4 +1,5 @@
-//! What passes set aside for kept versions, what is read back, and what maintenance removes and takes over.
+//! Tests of the earlier versions that a mirror keeps: which files a pass sets aside, how they are read back, and what
+//! maintenance removes or takes over.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;

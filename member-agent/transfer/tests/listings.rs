@@ -163,7 +163,8 @@ async fn a_scan_of_the_changed_keys_finds_what_a_full_one_does() {
         assert_eq!(last, rescan(&Bench::new(), &direct, None).await, "{prefixes:?}");
     }
 
-    // The changes refer to another version than the kept listing has, so the scan must list everything.
+    // The reported changes are relative to a different version than the saved listing, so the scan must list
+    // everything.
     put(&direct, &["unreported"], "1").await;
     assert_eq!(rescan(&bench, &source, Some((&first, &["top"]))).await, rescan(&Bench::new(), &direct, None).await);
 }

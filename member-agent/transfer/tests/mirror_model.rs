@@ -20,7 +20,7 @@ use rand::{RngExt as _, SeedableRng as _};
 
 use crate::support::*;
 
-/// Few names, sizes and times, so that files replace directories and different files look alike.
+/// Returns a random path from a small set of names, so that paths often collide and files replace directories.
 fn random_path(random: &mut StdRng) -> String {
     (0..random.random_range(1..=3))
         .map(|_| ["a", "b", "c", "a b"][random.random_range(0..4)])
@@ -38,7 +38,7 @@ fn make_room(root: &Path, path: &str) {
     fs::create_dir_all(full.parent().unwrap()).unwrap();
 }
 
-/// Returns the paths that a watch would report.
+/// Makes one random change to the tree at `root`, and returns the paths that a file system watch would report.
 pub fn change(root: &Path, random: &mut StdRng) -> Vec<String> {
     let path = random_path(random);
     let other = random_path(random);
@@ -49,7 +49,7 @@ pub fn change(root: &Path, random: &mut StdRng) -> Vec<String> {
     if kind != 0 {
         make_room(root, &path);
     }
-    // A step that does not apply to the tree as it is changes nothing.
+    // Ignore errors: a random change that does not apply to the current tree simply does nothing.
     let _ = match kind {
         0 => fs::set_permissions(root.join(path), fs::Permissions::from_mode(0o750)),
         1 => Ok(()),
@@ -65,7 +65,7 @@ pub fn change(root: &Path, random: &mut StdRng) -> Vec<String> {
     changed
 }
 
-/// The digests of the files, once the calls of a killed pass have ended.
+/// Reads every file at `location`, and returns the digests of their contents by path.
 async fn files(location: &Location) -> BTreeMap<RelativePath, Digest> {
     let backend = location.open_in_place().unwrap();
     let (sender, mut listed) = tokio::sync::mpsc::channel(10_000);
@@ -80,7 +80,7 @@ async fn files(location: &Location) -> BTreeMap<RelativePath, Digest> {
     files
 }
 
-/// Returns how many passes were killed.
+/// Runs the random sequence of changes, passes and kills for `seed`, and returns how many passes were killed.
 async fn run(seed: u64, target: impl Fn(&Bench) -> Location) -> usize {
     eprintln!("FLUVIAL_SEED={seed}");
     let bench = Bench::new();

@@ -283,7 +283,8 @@ async fn limits_stop_a_pass_before_it_changes_anything() {
     assert_eq!(limited(Some(6), Some(5)).await, None);
     assert_same(&root, &bench.path("mirror"));
 
-    // Other contents of the same size and time look like renames until they are read.
+    // New files with the size and mtime of removed ones look like renames until they are read. So the deletion limit
+    // stops the pass only after copying.
     fs::remove_dir_all(root.join("new")).unwrap();
     (0..4).for_each(|n| write(&root, &format!("locked/{n}"), &bytes(100 + n, 9), 0o644, 1));
     assert_eq!(limited(None, None).await, Some(Limit::DeletionsAfterCopying));
@@ -422,7 +423,8 @@ async fn a_pass_with_a_failed_file_removes_nothing_but_the_old_names_of_renamed_
         let is_denied = asked.object() && asked.target.contains("merged") && broken.load(Ordering::Relaxed);
         if is_denied { Act::Reply(403, "<Error><Code>AccessDenied</Code></Error>".into()) } else { Act::Pass }
     });
-    // The new file is beside the old ones, in the place of their directory, or below the name of one.
+    // Each case is a new file and the two old files that it replaces. The new file lies beside them, takes the name of
+    // their directory, or lies in a directory named like one of them.
     let cases = [("merged", ["a", "b"]), ("merged", ["merged/a", "merged/b"]), ("a/merged", ["a", "b"])];
     for (number, (new, old)) in cases.into_iter().enumerate() {
         let bench = Bench::new();

@@ -25,7 +25,7 @@ use crate::support::recorded::{Metadata, lock};
 use crate::support::s3_servers::S3Server;
 use crate::support::*;
 
-/// The keys of the sample bucket that are no files of its tree.
+/// Returns the sample bucket's keys that cannot be file paths, such as directory markers and keys with `//` or `..`.
 fn raw_keys() -> Vec<String> {
     let keys =
         ["home/ann/", "home/empty/", "data/", "img//a.png", "/logs/x", "../up", "a/./b", "jobs/done", "x", "100%/=//+"];
@@ -33,7 +33,8 @@ fn raw_keys() -> Vec<String> {
     keys.into_iter().map(str::to_owned).chain(long).collect()
 }
 
-/// The files of the sample bucket. A store that resolved the raw keys would overwrite some of them.
+/// The sample bucket's keys that are ordinary file paths. A store that normalized the keys of `raw_keys` would
+/// overwrite some of these.
 const FILES: [&str; 6] = ["home/ann/notes", "img/a.png", "logs/x", "a/b", "jobs/done/log", "x/y"];
 
 /// What another program sees of an object: its contents, content type, metadata `uid` and tags.
@@ -253,7 +254,8 @@ async fn random_changes_of_keys_reach_the_copy_in_full_and_in_notified_passes() 
         eprintln!("FLUVIAL_SEED={seed}");
         let buckets = Buckets::new();
         let mut random = StdRng::seed_from_u64(seed);
-        // With more than a page of files, a pass looks its changes up instead of listing the target.
+        // Every other seed uses more than a page of files. A pass then looks up the changed keys instead of listing the
+        // target.
         let is_large = seed % 2 == 0;
         for number in 0..if is_large { 1100 } else { 3 } {
             buckets.put(&format!("old/still/{number}"), b"1");
@@ -396,7 +398,8 @@ async fn a_folder_and_a_version_report_the_keys_that_they_cannot_hold() {
     expected.extend(["home/ann/", "logs"].map(str::to_owned));
     assert_eq!((version.is_complete(), named(&version)), (true, sorted(expected)));
 
-    // The copy has plain markers now, as an earlier release left them. It goes on without writing a file again.
+    // The copy now has plain directory markers, as earlier releases wrote them. The next pass must not rewrite its
+    // files.
     let written = buckets.generation("new/a/b");
     let rules = MirrorRules { keep_foreign: true, ..MirrorRules::default() };
     let current = buckets.run(with_rules(buckets.pass(Some(&version)), rules)).await;
@@ -463,7 +466,7 @@ async fn minio_gets_the_markers_and_no_key_that_would_harm_another() {
     let second = buckets.run(mirror(&buckets.old, &target, Some(&first))).await;
     assert_eq!((second.changes.is_empty(), &second.files), (true, &first.files));
 
-    // The store copies markers too.
+    // A server-side copy includes the directory markers too.
     let other = Minio::start();
     let inside = other.location("first");
     buckets.run(mirror(&target, &inside, None)).await;
@@ -486,7 +489,7 @@ async fn a_store_that_checks_aws_signatures_takes_every_key() {
     let there = buckets.run(mirror(&buckets.old, &between, None)).await;
     assert_eq!((there.files.failed, there.files.left_out), (0, 0), "{}", there.files.line());
     buckets.run(mirror(&between, &buckets.new, None)).await;
-    // Garage has no tags.
+    // Garage does not support object tags, so compare everything but the tags.
     let contents =
         |prefix| Vec::from_iter(buckets.seen(prefix).into_iter().map(|(key, seen)| (key, seen.0, seen.1, seen.2)));
     assert_eq!(contents("new/"), contents("old/"));

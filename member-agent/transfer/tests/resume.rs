@@ -15,7 +15,7 @@ use crate::support::hooked::Hooked;
 use crate::support::proxy::{Act, Proxy};
 use crate::support::*;
 
-/// A tree of large and small files: 24 MiB in parts of 1 MiB (5 MiB on S3) and 200 files.
+/// Creates the source tree of these tests: about 200 files, among them large ones that are copied in several parts.
 fn make_source(bench: &Bench) -> Location {
     let root = bench.path("source");
     make_tree(&root);
@@ -26,7 +26,7 @@ fn make_source(bench: &Bench) -> Location {
     local(&root)
 }
 
-/// Files and links of the source.
+/// Counts the files and symlinks in the source directory.
 fn files(bench: &Bench) -> u64 {
     describe(&bench.path("source")).values().filter(|text| *text != "directory").count() as u64
 }

@@ -200,7 +200,7 @@ async fn an_acls_mask_does_not_become_the_groups_rights() {
     for (path, group) in [("s", 1), ("s/dir", 5), ("s/dir/file", 4)] {
         set_acl(&bench.path(path), "access", group);
     }
-    // The copy inherits ACLs, and must still be found to be what was written.
+    // The copy inherits the default ACL of its parent directory, and must still pass verification.
     fs::create_dir(bench.path("storage")).unwrap();
     set_acl(&bench.path("storage"), "default", 0);
     let mut home = local(&bench.path("storage/t"));

@@ -11,14 +11,15 @@ use fluvial_transfer::{CopyJob, CopyReport, Location, Verify, copy};
 use crate::support::proxy::{Act, ProxiedRequest, Proxy};
 use crate::support::*;
 
-/// The requests observed while copying a home to another prefix of its store.
+/// The requests that a proxy observed during a copy from one prefix of a store to another.
 struct Seen {
     report: CopyReport,
     gets: usize,
     copies: usize,
 }
 
-/// Creates a home in a store, copies it to another prefix through a proxy that applies `rule`, and verifies the result.
+/// Puts the test tree in a store, copies it to another prefix through a proxy that applies `rule`, and verifies the
+/// result.
 async fn copied(
     minio: &Minio,
     rooted: bool,
@@ -49,7 +50,7 @@ async fn copied(
     Seen { report, gets, copies }
 }
 
-/// The tree's file and symlink counts. Symlinks are always read.
+/// The number of regular files in the test tree.
 const FILES: usize = 54;
 
 #[tokio::test(flavor = "multi_thread")]

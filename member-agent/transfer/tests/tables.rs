@@ -35,7 +35,7 @@ struct Lake {
     steps: Mutex<Vec<String>>,
     /// How often the last pass has listed the source.
     listings: AtomicUsize,
-    /// Its passes keep their listings, and work only on what has changed in them.
+    /// Whether passes save their listings, so that the next pass works only on what has changed.
     is_incremental: bool,
     last: Mutex<Option<CopyReport>>,
 }
@@ -61,7 +61,7 @@ impl Lake {
         lake
     }
 
-    /// Applies `+PATH` and `-PATH` to the source. Each write has a size of its own.
+    /// Changes the source: `+PATH` writes a file and `-PATH` removes one. Each write has a unique size.
     fn change(&self, changes: &str) {
         let root = self.bench.path("source");
         for change in changes.split_whitespace() {
@@ -82,7 +82,8 @@ impl Lake {
         self.steps.lock().unwrap().join(" ")
     }
 
-    /// The hook sees the source's reads and numbered listings, and the mirror's steps.
+    /// Runs a pass. `hook` is asked before each read of the source, each listing (as `list 1`, `list 2`, ...), and each
+    /// write or removal in the mirror.
     async fn run(
         self: &Arc<Self>,
         job: CopyJob,
@@ -104,7 +105,7 @@ impl Lake {
             !is_step || hook(&lake, call)
         };
         let mut backend = job.sources[0].location.open().unwrap();
-        // A hooked backend lists no prefixes.
+        // The hooked backend cannot list single prefixes, so it is used only for passes that list the whole source.
         if job.changed_prefixes.is_empty() {
             backend = Arc::new(hooked(backend, Arc::new(at_source)));
         }
@@ -115,7 +116,8 @@ impl Lake {
         Ok(report)
     }
 
-    /// A pass in which the source changes just before some calls.
+    /// Runs a pass during which the source changes. Each entry of `script` is a call, and the changes to make just
+    /// before it.
     async fn pass(self: &Arc<Self>, script: &'static [(&'static str, &'static str)]) -> CopyReport {
         let hook = move |lake: &Self, call: &str| {
             script.iter().filter(|(at, _)| *at == call).for_each(|(_, changes)| lake.change(changes));
@@ -399,7 +401,8 @@ async fn a_scan_has_the_data_of_each_commit_that_it_has() {
 async fn removals_count_against_the_limit_if_the_table_loses_its_newest_commit() {
     let data = "+t/data/a.lance +t/data/b.lance +t/data/c.lance +t/data/d.lance";
     for (lost_version, is_stopped) in [(1, false), (2, true)] {
-        // Neither manifest names a data file, so either of them would explain the removals.
+        // The test's manifests name no data files, so the data files are removed as in a vacuum. Only the loss of the
+        // newest manifest makes those removals count against the deletion limit.
         let lake = Lake::synced(&format!("{data} +t/_versions/1.manifest +t/_versions/2.manifest")).await;
         lake.change(&format!("{} -t/_versions/{lost_version}.manifest", data.replace('+', "-")));
         let mode = Mode::Mirror { previous: None, rules: MirrorRules::default() };

@@ -1,4 +1,5 @@
-//! Snapshots that no honest program writes. They need the packer, so they cannot be integration tests.
+//! Tests with malformed snapshots that no correct program writes. Building them needs the private `Packer`, so these
+//! cannot be integration tests.
 
 use std::fs;
 

@@ -168,7 +168,7 @@ pub fn noise(seed: u64, length: usize) -> Vec<u8> {
     bytes
 }
 
-/// A tree of everything that a dataset can hold.
+/// Creates a directory tree at `root` with every kind of entry that a dataset can hold.
 pub fn make_tree(root: &Path) {
     let files: &[(&str, Vec<u8>, u32)] = &[
         ("plain.txt", b"hello".to_vec(), 0o644),

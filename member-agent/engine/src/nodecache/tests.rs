@@ -163,7 +163,7 @@ async fn a_cancelled_load_leaks_no_reservation() {
     for _ in 0..3 {
         let _ = tokio::time::timeout(Duration::from_millis(15), engine.load(&request)).await;
     }
-    // This would not fit if two of the three had kept their reservations.
+    // The file would not fit in the cache if two of the three cancelled loads had kept their space reservations.
     assert_eq!(engine.load(&request).await.unwrap(), Loaded::Complete);
 }
 
@@ -207,7 +207,8 @@ impl Peers for CorruptPeer {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_late_finisher_does_not_verify_the_next_attempt() {
-    // Four ranges and one part, fetched concurrently, so that any fetch can be the last.
+    // The 33 MiB file is fetched as four ranges and one small part at the same time, so any of the fetches can finish
+    // last.
     let contents: Vec<u8> = (0..33 << 20 >> 4).flat_map(|number: u64| u128::from(number).to_le_bytes()).collect();
     for _ in 0..20 {
         let bed = Bed::new(open);
@@ -320,7 +321,7 @@ async fn a_corrupt_unsynced_file_is_detected_by_its_digest() {
     let engine = bed.engine(1000);
     engine.prepare(&request).await.unwrap();
     engine.load(&request).await.unwrap();
-    // No clean shutdown, as in a power failure.
+    // Drop the engine without stopping it, as in a power failure.
     drop(engine);
     let kept = files_below(&bed.engine_directory().join("SSD/objects"));
     overwrite(&kept[0], &[0; 5]);
@@ -386,7 +387,7 @@ async fn a_download_of_another_source_version_is_not_resumed() {
     let engine = open_cache(&bed.engine_directory(), &bed.blocks, &[("SSD", 1 << 30)]);
     let request = partial_download(&bed, &engine, &[1; 8 << 20], false).await;
     drop(engine);
-    // Same size and time; only the version tag differs.
+    // Replace the file with one of the same size and mtime, so that only its version tag shows the change.
     bed.remove("large");
     bed.write("large", &[2; 8 << 20], 1);
 
@@ -447,7 +448,7 @@ async fn a_tier_is_evicted_from_its_high_to_its_low_watermark() {
 #[tokio::test(flavor = "multi_thread")]
 async fn repeating_an_access_order_causes_fewer_misses() {
     let bed = Bed::new(open);
-    // An order that differs from the listing order.
+    // Shuffle the names, so that their order differs from the order in which the files are listed.
     let names: Vec<String> = (0..150).map(|number| format!("{:03}", number * 67 % 150)).collect();
     for name in &names {
         bed.write(name, name.repeat(20_000).as_bytes(), 1);
@@ -498,7 +499,7 @@ async fn cached_files_are_deleted_to_fit_the_index_on_a_full_disk() {
     let engine = open_cache(disk.path(), &bed.blocks, &[("SSD", 1 << 30)]);
     engine.prepare(&request).await.unwrap();
     assert_eq!(engine.load(&request).await.unwrap(), Loaded::Complete);
-    // As after SIGKILL: nothing is recorded as synced.
+    // Simulate SIGKILL: stop the background task and drop the engine, so that no data is recorded as synced.
     without_maintenance(&engine);
     drop(engine);
     let mut ballast = fs::File::create(disk.path().join("ballast")).unwrap();

@@ -21,7 +21,8 @@ fn version_numbers_survive_agent_restart() {
 #[tokio::test]
 async fn process_reconnects_after_a_thousand_versions() {
     let mut seen: Vec<_> = (1..=1000).map(|number| version(number, &number.to_string())).collect();
-    // Make the message as long as possible: a version has an owner or a top directory's mode, and an owner is longer.
+    // Make the reconnection message as long as possible. Each version in it has either an owner or a directory mode,
+    // and the owner takes more bytes, so give each the largest owner.
     seen.iter_mut()
         .for_each(|seen| seen.shown.owner = Some(fluvial_base::owner::Owner { uid: u32::MAX, gid: u32::MAX }));
     let (process, agent) = UnixSeqpacket::pair().unwrap();

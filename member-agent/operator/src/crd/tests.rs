@@ -10,7 +10,8 @@ use serde::Deserialize as _;
 
 use super::*;
 
-/// The most that `kubectl apply` without `--server-side` takes: it keeps a copy of the object in an annotation.
+/// The largest CRD that `kubectl apply` accepts without `--server-side`, because it copies the object into an
+/// annotation.
 const MAX_BYTES: usize = 256 * 1024;
 
 fn schema(definition: &Value) -> &Value {
@@ -27,7 +28,8 @@ fn kind_of(object: &Value) -> &'static Kind {
     kinds().find(|kind| kind.info.group == group && kind.info.kind == object["kind"]).unwrap()
 }
 
-/// Everything that an API server refuses in a structural schema, or that no definition of ours should have.
+/// Adds to `found` each part of `schema` that Kubernetes would refuse as not structural, or that Fluvial's CRDs must
+/// not use.
 fn faults(schema: &Value, path: &str, found: &mut Vec<String>) {
     let Some(fields) = schema.as_object() else {
         found.push(format!("{path}: no schema: {schema}"));
@@ -91,7 +93,7 @@ fn pruned(value: &Value, schema: &Value, path: &str, found: &mut Vec<String>) {
     }
 }
 
-/// Collects the parts of `given` missing from `read`. Absent equals empty.
+/// Adds to `found` the parts of `given` that are missing from `read`. An absent value counts as equal to an empty one.
 fn lost(given: &Value, read: &Value, path: &str, found: &mut Vec<String>) {
     match (given, read) {
         (Value::Object(given), _) => {
@@ -264,7 +266,7 @@ fn the_files_are_up_to_date() {
     );
 }
 
-/// Values that a schema accepts.
+/// Generates JSON values that are valid for `schema`.
 fn accepted(schema: &Value) -> BoxedStrategy<Value> {
     if let Some(words) = schema["enum"].as_array() {
         return proptest::sample::select(words.clone()).boxed();

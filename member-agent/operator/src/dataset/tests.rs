@@ -29,7 +29,7 @@ fn ready() -> DatasetState {
     DatasetState { cache: Some(cache()), cache_report: Some(held), workers: 1, ..DatasetState::default() }
 }
 
-/// Phase, and the reason of the one condition.
+/// Computes the Dataset's status, and returns its phase and the reason of its only condition.
 fn phase_and_reason(
     dataset: &Dataset,
     runtime: Option<&BoundRuntime>,

@@ -141,7 +141,8 @@ fn class_pods_have_host_names_and_their_own_config_maps() {
     assert_eq!(spec["initContainers"][0]["env"], spec["containers"][0]["env"]);
 }
 
-/// Plans with one client pod in this state. Returns the numbers of creations and deletions, and the report.
+/// Plans an engine whose only client pod has `status`. Returns how many pods the plan creates and deletes, and the
+/// engine's report.
 fn planned(image: &str, status: Option<&Value>, edit: fn(&mut Vec<NodeReport>)) -> ([usize; 2], EngineReport) {
     let mut pod = render("juicefs", &images("old"), Role::Client).unwrap();
     pod["status"] = json!(status);

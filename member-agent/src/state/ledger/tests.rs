@@ -333,7 +333,7 @@ fn an_agent_in_a_pod_keeps_secret_values_off_its_disk() {
     drop(ledger);
     assert!(is_on_disk());
 
-    // The pod's memory outlasts a restart of its container.
+    // Secrets are kept in the pod's memory-backed directory, which survives a restart of the container.
     let memory = tempfile::tempdir().unwrap();
     let of_pod = SecretStorage::Memory(Some(memory.path().join("secrets.db")));
     for _ in 0..2 {
@@ -342,7 +342,7 @@ fn an_agent_in_a_pod_keeps_secret_values_off_its_disk() {
         assert!(!is_on_disk());
     }
 
-    // The next pod asks for all assignments again, and so gets the values.
+    // A new pod has lost the secrets' values, so its cursor is reset and the hub sends all assignments again.
     let ledger = Ledger::open_with(dir.path(), &SecretStorage::Memory(None)).unwrap();
     assert!(all(&ledger)[0].secrets.are_lost());
     assert_eq!(ledger.position().cursor, 0);

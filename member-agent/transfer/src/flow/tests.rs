@@ -1,4 +1,4 @@
-//! Admission, with a paused clock.
+//! Tests how many transfers `Flow` admits at a time, with a paused clock.
 
 use std::sync::atomic::AtomicUsize;
 
@@ -14,7 +14,8 @@ fn flow(adapts: bool, memory: u64) -> Arc<Flow> {
     Flow::new(limits, End::Store, End::Local)
 }
 
-/// Runs transfers to a far store that takes `capacity` at once. Returns the most in flight, and how many were refused.
+/// Runs 4,000 transfers to a simulated store that throttles above `capacity` concurrent requests. Returns the peak
+/// number in flight, and the number of throttled attempts.
 async fn transfer(flow: &Arc<Flow>, load: Load, bytes: u64, capacity: usize) -> (usize, usize) {
     let [now, most, refused] = &[0; 3].map(AtomicUsize::new);
     let request = async || {

@@ -58,7 +58,7 @@ pub async fn reads(location: &Location, missing: &Location, files: &BTreeMap<Rel
         let (entry, _, whole) = backend.read_listed(path, &found.tag, data.len() as u64).await.unwrap();
         assert_eq!((&entry, &whole[..]), (&found.entry, &data[..]));
     }
-    // Ranges, including at and past the end.
+    // Read byte ranges, including ranges at and past the end of the file.
     let large = path("large");
     let data = &files[&path("large")];
     let tag = Some(&all[&large].tag);
@@ -78,7 +78,7 @@ pub async fn reads(location: &Location, missing: &Location, files: &BTreeMap<Rel
         assert!(matches!(refused, Err(TransferError::Server { .. })), "{refused:?}");
     }
     assert_eq!(backend.read(&path("zero"), None, 0, 1).await.unwrap(), Bytes::new());
-    // Missing files and version mismatches.
+    // Asking for a missing file fails with `NotFound`.
     let gone = backend.stat(&path("not/there")).await;
     assert!(matches!(gone, Err(TransferError::NotFound { .. })), "{gone:?}");
     let gone = backend.read(&path("not/there"), None, 0, 1).await;
@@ -106,7 +106,7 @@ pub async fn reads(location: &Location, missing: &Location, files: &BTreeMap<Rel
     assert_eq!(listed(&*backend, Detail::Full).await, all);
 }
 
-/// Copies to a directory and compares the contents.
+/// Copies `location` to a local directory, and asserts that the copy has the contents in `files`.
 pub async fn arrives(location: Location, files: &BTreeMap<RelativePath, Vec<u8>>) {
     let bench = Bench::new();
     let report = copy(job("1", location, local(&bench.path("target"))), bench.context()).await.unwrap();

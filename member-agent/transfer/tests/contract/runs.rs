@@ -1,4 +1,4 @@
-//! One run of the contract for each row of the table of backends.
+//! Runs the backend contract tests once for each backend in `backends::ALL`.
 
 use fluvial_base::backends::{self, Authority, Backend};
 use fluvial_transfer::{Access, Location, copy, probe};
@@ -15,7 +15,7 @@ use crate::support::sshd::Sshd;
 use crate::support::web::{ServerCapabilities, serve, serve_tls};
 use crate::support::*;
 
-/// Makes a test of each `SCHEME: FUNCTION`, which is called with the scheme's row.
+/// Defines a test for each `SCHEME: FUNCTION` pair. The test calls the function with the backend of that URI scheme.
 macro_rules! runs {
     ($($scheme:ident: $run:ident,)*) => {
         const SCHEMES: &[&str] = &[$(stringify!($scheme)),*];
@@ -46,14 +46,15 @@ runs! {
 
 #[test]
 fn every_backend_has_a_run() {
-    // The agent turns a claim into a directory or a relay before it is opened.
+    // Persistent volume claims need no run, because the agent resolves a claim to a directory or a relay before opening
+    // it.
     for row in backends::ALL.iter().filter(|row| !matches!(row.authority, Authority::Claim)) {
         assert!(SCHEMES.contains(&row.scheme), "add {} to `runs!`", row.scheme);
     }
 }
 
-/// The whole contract. `at` gives the location of a directory. A backend that cannot be written must have the files of
-/// [`make`] in `set`; any other must accept the name `odd`.
+/// Runs all contract tests on a backend. `at` maps a directory name to its location. A read-only backend must have the
+/// files of [`make`] in `set`; a writable one must accept the file name `odd`.
 async fn meets_contract(row: &Backend, at: impl Fn(&str) -> Location, odd: &str) {
     let bench = Bench::new();
     let set = at("set");
@@ -80,7 +81,7 @@ async fn on_minio(row: &Backend) {
     meets_contract(row, at, ODD).await;
 }
 
-/// `./test s3-servers` runs these.
+/// The contract tests against other S3 servers than MinIO. `./test s3-servers` runs them.
 mod s3_servers {
     use super::{ODD, S3Server, backends, meets_contract};
 
@@ -148,7 +149,7 @@ async fn on_hdfs(row: &Backend) {
     let files = make(&bench.path("set"));
     let hdfs = Hdfs::start(&bench.path("set"));
     meets_contract(row, |name| hdfs.location(&format!("data/{name}")), "").await;
-    // HDFS takes long to start, so its own tests share this one.
+    // HDFS takes long to start, so the HDFS-specific tests reuse this server.
     crate::sources::hdfs_fails_over_and_detects_changes(&hdfs, &files).await;
 }
 

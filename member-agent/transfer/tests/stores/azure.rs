@@ -27,7 +27,7 @@ async fn tree_round_trips_through_azure() {
     make_source(&bench);
     assert_round_trip(&bench, azurite.location("first"), azurite.location("deep/second")).await;
 
-    // Directories as a hierarchical namespace shows them.
+    // Create blobs that mark directories, as an Azure account with a hierarchical namespace shows them.
     for (name, is_folder) in [("full", "true"), ("full/file", "false"), ("empty", "true")] {
         let token = account_token(ACCOUNT, KEY);
         let url = format!("http://127.0.0.1:{}/{ACCOUNT}/container/lake/{name}?{token}", azurite.port);

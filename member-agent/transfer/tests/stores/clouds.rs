@@ -133,7 +133,7 @@ async fn failed_listing_is_an_error_not_a_truncated_tree() {
         copy(job("1", local(&bench.path("source")), cloud.location("x")), bench.context()).await.unwrap();
         for (answer, passing) in [("503 Service Unavailable", true), ("403 Forbidden", false)] {
             let pages = AtomicUsize::new(0);
-            // The first page succeeds.
+            // Let the first page of the listing succeed, and fail every later page.
             let proxy = Proxy::start(cloud.port(), move |asked| {
                 let fails = is_listing(asked) && pages.fetch_add(1, Ordering::SeqCst) > 0;
                 if fails { Act::Answer(answer.to_owned()) } else { Act::Pass }
@@ -234,7 +234,8 @@ async fn probe_errors_are_specific_and_hide_secrets() {
     }
 }
 
-/// The key is exchanged for a token with Google, but an invalid key fails before that.
+/// A valid service account key would be sent to Google for a token. An invalid one fails earlier, so no server is
+/// needed.
 #[tokio::test(flavor = "multi_thread")]
 async fn invalid_service_account_key_is_rejected_without_leaking() {
     let gcs = Gcs::start();

@@ -1,4 +1,5 @@
-//! Every source of credentials against the stand-in services: their order, their failures, and the cache.
+//! Tests every source of cloud credentials against fake token services: their precedence, their failures and their
+//! cache.
 
 use std::time::Duration;
 
@@ -63,7 +64,8 @@ impl Machine {
         }
     }
 
-    /// A location as the hub gives it to a command that has these variables.
+    /// Returns the location that an agent receives for a user's command, with the command's environment `variables`
+    /// attached.
     fn of_command(&self, uri: &str, options: &str, variables: Value) -> Location {
         let mut location = Location { uri: uri.to_owned(), ..self.location(options) };
         let variables = self.expand(&variables.to_string());
@@ -87,13 +89,13 @@ impl Machine {
         error
     }
 
-    /// A field of the last request to a token service.
+    /// Returns the value of `field` in the last request that a fake token service received.
     fn last(&self, field: &str) -> String {
         self.tokens.state().asked.last().unwrap()[field].clone()
     }
 }
 
-/// The URI and the header values of a signed request, which is not sent.
+/// Signs a request without sending it, and returns its URI and header values.
 async fn sign(account: &Account) -> Result<(String, Signed), TransferError> {
     let (mut head, ()) = http::Request::get(format!("{}/bucket/a", account.endpoint)).body(()).unwrap().into_parts();
     let signed = account.signer.sign("read", &mut head).await?;
@@ -222,8 +224,8 @@ async fn a_google_login_that_has_ended_names_the_command_that_renews_it() {
 #[tokio::test]
 async fn the_azure_cli_is_asked_for_the_tenant_that_the_option_names() {
     let mut machine = Machine::new(Cloud::Azure);
-    // The token is the program's last argument. Another process writes the program, because a file that this one has open
-    // for writing cannot be run while another thread forks.
+    // The fake `az` returns its last argument as the token. `install` creates it, because executing a file that this
+    // process has just written can fail with `ETXTBSY` when another thread forks.
     let script = r#"for last; do :; done; echo "{\"accessToken\": \"$last\", \"tokenType\": \"Bearer\", \"expires_on\": 4000000000}""#;
     machine.write("script", format!("#!/bin/sh\n{script}\n"));
     let installed = std::process::Command::new("install").args(["script", "az"]).current_dir(&machine.home).status();
@@ -312,7 +314,8 @@ async fn each_azure_source_comes_before_the_last() {
     let stored = "account_name=a tenant_id=tenant client_id=c authority_host=$URL client_secret=";
     machine.signs(&format!("{stored}{PROOF}"), "Bearer principal-").await;
     machine.fails(&format!("{stored}wrong"), "Azure service principal").await;
-    // A program that has just been written cannot be run while another thread forks.
+    // Make `az` a program that always fails. It is a symlink, because executing a script that this process has just
+    // written can fail with `ETXTBSY` when another thread forks.
     std::os::unix::fs::symlink("/bin/false", machine.home.path().join("az")).unwrap();
     machine
         .set("AZURE_TOKEN_CREDENTIALS=dev")
@@ -509,8 +512,8 @@ async fn the_session_of_aws_login_is_read_through_the_aws_cli() {
     let mut machine = Machine::new(Cloud::Aws);
     machine.write("keys", json!({ "Version": 1, "AccessKeyId": "LOGIN", "SecretAccessKey": "s" }));
     machine.write(".aws/config", "[default]\nlogin_session = arn:aws:iam::1:user/ann");
-    // A program that has just been written cannot be run while another thread forks. So `aws` is bash, which finds the
-    // script `configure` on the PATH.
+    // The fake `aws` is a symlink to bash, which finds the script `configure` on the PATH. Executing a script that this
+    // process has just written can fail with `ETXTBSY` when another thread forks.
     std::os::unix::fs::symlink("/bin/bash", machine.home.path().join("aws")).unwrap();
     machine
         .write("configure", r#"test "$*" = "export-credentials --profile default --format process" && cat $HOME/keys"#);

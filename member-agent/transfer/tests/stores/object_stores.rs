@@ -37,7 +37,7 @@ fn labelled(with_tags: bool) -> Attributes {
     }
 }
 
-/// Runs the contract on the store at `port`.
+/// Runs the object store contract tests on the server at `port`. `at` maps a port and a prefix to a location.
 async fn holds(port: u16, at: impl Fn(u16, &str) -> Location, has_tags: bool) {
     let proxy = Proxy::start(port, |_| Act::Pass);
     let backend = at(proxy.port, "x").open_in_place().unwrap();
@@ -66,7 +66,8 @@ async fn holds(port: u16, at: impl Fn(u16, &str) -> Location, has_tags: bool) {
     let twin = backend.put(&path("twin"), &file(3), &Attributes::default(), "xyz".into()).await.unwrap().tag;
     assert_eq!(<dyn Reader>::tag_identifies_contents(&*backend, &plain), plain == twin);
 
-    // Copies inside the bucket keep or replace everything, and take only the version that is named.
+    // A server-side copy keeps or replaces all of an object's attributes, and copies only the version with the given
+    // tag.
     let beside = at(proxy.port, "y").open_target().unwrap();
     let copied = beside.copy_server_side(&small, &file(3), &*backend, &small, &tag).await.unwrap().unwrap();
     assert_eq!(beside.read_listed(&small, &copied.tag, 3).await.unwrap(), read);
@@ -102,7 +103,7 @@ async fn holds(port: u16, at: impl Fn(u16, &str) -> Location, has_tags: bool) {
     assert_eq!(backend.attributes(&to).await.unwrap().metadata.len(), 2);
     assert_eq!(backend.stat(&to).await.unwrap().entry, Entry::File(file(1)));
 
-    // A listing of tags has times and markers, and no probes.
+    // A listing with `Detail::Tags` has upload times and directory markers, and omits Fluvial's own probe objects.
     let probe = path("d.fluvial-probe-0123456789abcdef");
     backend.put(&probe, &file(1), &Attributes::default(), "1".into()).await.unwrap();
     backend.make_directory(&path("empty"), true).await.unwrap();
@@ -134,7 +135,7 @@ async fn denied_tags_are_named(port: u16, at: impl Fn(u16, &str) -> Location) {
     assert_eq!(backend.attributes(&path("untagged")).await.unwrap(), labelled(false));
 }
 
-/// Asserts that of two listed objects, `cold's` is archived.
+/// Asserts that the backend lists two objects, and that the one named `cold's` is archived and cannot be read.
 async fn assert_archived(backend: &dyn StorageBackend) {
     let all = listed(backend, Detail::Tags).await;
     let skipped: Vec<_> = backend.take_skipped().into_iter().map(|file| (file.path, file.reason)).collect();
@@ -188,7 +189,7 @@ async fn azure_meets_the_contract() {
     let cold =
         location.open().unwrap().put(&path("cold's"), &file(1), &Attributes::default(), "1".into()).await.unwrap();
     assert_archived(&*backend).await;
-    // Azurite rehydrates at once.
+    // Azurite restores an archived blob immediately, so the second request already finds it readable.
     for state in [Restore::Requested, Restore::Readable] {
         assert_eq!(backend.as_bucket().unwrap().restore(&path("cold's"), RestoreTier::Bulk, 1).await.unwrap(), state);
     }

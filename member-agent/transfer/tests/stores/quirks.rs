@@ -27,7 +27,8 @@ async fn scanned(location: Location) -> Result<Scan, TransferError> {
     scan(&at_root(location), &bench.blocks(), CancellationToken::new()).await
 }
 
-/// Uploads a small file and one of two parts through `rule`, and compares. Returns the parts sent and the reads back.
+/// Uploads a small file and a two-part file through a proxy that applies `rule`, and checks the copy. Returns the
+/// numbers of parts sent and of read-backs.
 async fn upload(
     minio: &Minio,
     prefix: &str,
@@ -44,7 +45,7 @@ async fn upload(
     (parts, proxy.count("GET"))
 }
 
-/// A rule that acts on the first request of each object that has this method and `word` in its URL.
+/// Returns a proxy rule that applies `act` once per object, to the first `method` request with `word` in its URL.
 fn once(method: &'static str, word: &'static str, act: fn() -> Act) -> impl Fn(&ProxiedRequest) -> Act + Send + Sync {
     let seen = Mutex::new(HashSet::new());
     move |asked| {
@@ -108,7 +109,7 @@ async fn options_are_sent_or_rejected_with_a_hint() {
     for (code, expected) in
         [("InvalidObjectState", "archived"), ("RequestTimeTooSkewed", "clocks"), ("ExpiredToken", "credentials")]
     {
-        // A store that lists no metadata is asked about each object.
+        // Refuse listings with metadata, so that the client has to request each object, and refuse those requests too.
         let proxy = Proxy::start(minio.port, move |asked| match asked.object() {
             true => error(403, code),
             false if asked.target.contains("metadata=true") => error(400, "InvalidArgument"),
@@ -163,7 +164,7 @@ async fn entries_deleted_during_a_listing_are_skipped() {
     let bench = Bench::new();
     (0..20).for_each(|number| write(&bench.path("source"), &format!("{number}/file"), b"1", 0o644, 1));
     let backend = local(&bench.path("source")).open().unwrap();
-    // The walk cannot run ahead of this queue.
+    // The channel holds one entry, so the directory walk is still in progress when the directories are deleted.
     let (sender, mut receiver) = tokio::sync::mpsc::channel(1);
     let remove = async {
         receiver.recv().await.unwrap();
@@ -191,7 +192,7 @@ async fn web_index_tolerates_a_missing_slash_no_head_support_and_vanishing_files
     assert_eq!((found.totals.files, found.root), (2, scanned(Location::new(format!("{url}set/"))).await.unwrap().root));
 }
 
-/// Answers the first request of each listing with no keys and a token, and the next with `keys`.
+/// Returns a proxy rule that answers each listing with an empty first page, and then with a page of `keys`.
 fn after_an_empty_page(keys: &'static [&'static str]) -> impl Fn(&ProxiedRequest) -> Act + Send + Sync {
     move |asked| {
         if asked.object() {

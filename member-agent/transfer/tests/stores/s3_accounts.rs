@@ -21,7 +21,8 @@ fn error(status: u16, code: &str) -> Act {
     Act::Reply(status, format!("<Error><Code>{code}</Code></Error>"))
 }
 
-/// A location that has nothing but `credentials=agent`, on a machine whose profile assumes a role at `endpoint`.
+/// Returns an S3 location whose only option is `credentials=agent`, with an AWS profile that assumes a role at
+/// `endpoint`.
 fn by_profile(bench: &Bench, endpoint: &str, more: &str) -> Location {
     let profiles = format!(
         "[profile keys]\naws_access_key_id = tester\naws_secret_access_key = tester-secret\n\
@@ -90,7 +91,8 @@ async fn a_private_ca_is_trusted_for_its_location_and_objects_need_their_custome
     .await;
 }
 
-/// Object Lock: Amazon S3 API reference, PutObject. Path style: the FAQ of Tencent COS.
+/// The proxies imitate Object Lock as Amazon S3's API reference describes it for `PutObject`, and the refusal of
+/// path-style addresses as in the FAQ of Tencent COS.
 #[tokio::test(flavor = "multi_thread")]
 async fn probes_pass_object_lock_name_the_address_style_and_follow_no_redirect() {
     let minio = Minio::start();

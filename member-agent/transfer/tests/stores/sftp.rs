@@ -110,7 +110,7 @@ async fn a_tree_goes_there_and_back_while_connections_break() {
     assert_eq!(server.line.cuts.swap(3, SeqCst), 0);
     assert_eq!(names(&server.home().join("homes/1")), names(&bench.path("source")));
 
-    // The manifest restores the fractions of seconds.
+    // SFTP stores times in whole seconds, so a copy back takes the fractions of seconds from the manifest.
     let back = CopyJob { source_root: Some(there.root), ..job("2", home.clone(), local(&bench.path("back"))) };
     copy(back, bench.context()).await.unwrap();
     assert_same(&bench.path("source"), &bench.path("back"));
@@ -232,7 +232,7 @@ async fn a_read_only_server_denies_writes() {
     }
 }
 
-/// With this umask, a file that was closed cannot be opened for writing again.
+/// The server runs with umask 277, so a file that it has closed is read-only and cannot be reopened for writing.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_server_that_reopens_no_file_gets_the_parts_in_order() {
     // Cut the connection during the first part, and then during a later part.

@@ -15,7 +15,7 @@ use crate::support::proxy::{Act, Proxy};
 use crate::support::recorded::{Answer, decoded, lock, serve};
 use crate::support::*;
 
-/// 32 zero bytes, and their SHA-256.
+/// A customer-provided encryption key of 32 zero bytes, in base64. `KEY_SHA256` is its hash.
 const KEY: &str = "AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA=";
 const KEY_SHA256: &str = "Zmh6rfhivXdsj8GLjp+OIAiXFIVu4jOzkCpZHQ1fKSU=";
 
@@ -90,7 +90,7 @@ async fn a_customers_key_goes_with_every_request_for_contents() {
     let gcs = Gcs::start();
     let azurite = Azurite::start_with(&["--loose"]);
     let bench = Bench::new();
-    // In loose mode, Azurite ignores the headers of "Provide an encryption key on a request to Blob storage".
+    // Azurite in loose mode ignores the headers for customer-provided encryption keys, so the proxy checks them.
     let proxy = Proxy::start(azurite.port, |asked| {
         let has_key = asked.value("x-ms-encryption-key").as_deref() == Some(KEY)
             && asked.value("x-ms-encryption-key-sha256").as_deref() == Some(KEY_SHA256);

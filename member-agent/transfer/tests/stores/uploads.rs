@@ -30,7 +30,7 @@ enum Store {
 }
 
 impl Store {
-    /// A prefix behind a proxy with this rule.
+    /// Returns the location of `prefix` in this store, reached through a proxy that applies `rule`.
     fn behind(&self, prefix: &str, rule: impl Fn(&ProxiedRequest) -> Act + Send + Sync + 'static) -> Location {
         let proxy = |port| Proxy::start(port, rule).port;
         match self {
@@ -41,7 +41,7 @@ impl Store {
         }
     }
 
-    /// A prefix from which nothing can be read back.
+    /// Like `behind`, but the proxy also refuses all downloads, so that nothing can be read back.
     fn write_only(&self, prefix: &str, rule: impl Fn(&ProxiedRequest) -> Act + Send + Sync + 'static) -> Location {
         self.behind(prefix, move |asked| if asked.is_download() { refuse() } else { rule(asked) })
     }
@@ -211,7 +211,8 @@ async fn uploads_without_a_known_id_are_found(store: &Store, bench: &Bench) {
         assert_eq!(store.unfinished_uploads().await, 0);
     }
 
-    // Uploads of other keys stay, and so do those with parts, unless a copy inside the store may have made them.
+    // Cleaning up an unrecorded upload leaves other keys' uploads alone. It aborts an upload that has parts only if
+    // that upload may belong to an unrecorded server-side copy.
     let backend = store.behind("others", |_| Act::Pass).open().unwrap();
     let theirs = backend.begin(&path("ab"), &file(1), &Attributes::default()).await.unwrap();
     backend.put_part(&path("ab"), &theirs, 0, 0, "1".into()).await.unwrap();

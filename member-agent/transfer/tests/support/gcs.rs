@@ -18,7 +18,7 @@ const IN_PARTS: MultipartDialect = MultipartDialect {
     smallest: 5 << 20,
     wrong_md5: "BadDigest",
     error: xml_error,
-    // The ETag here is not the one of the JSON API.
+    // The XML API's response to a completed upload has an ETag that differs from the one in the JSON API.
     completed: |object| {
         Answer::new("200 OK", "<CompleteMultipartUploadResult/>").with("etag", format!("\"{}\"", object.etag))
     },
@@ -36,7 +36,7 @@ impl Gcs {
         Self::accepting(|token| token == TOKEN)
     }
 
-    /// A server for the bearer tokens that are `valid`.
+    /// Starts a fake GCS server that accepts the bearer tokens for which `valid` returns true.
     pub fn accepting(valid: impl Fn(&str) -> bool + Send + Sync + 'static) -> Self {
         let contents = Arc::<Mutex<Contents>>::default();
         let port = serve((contents.clone(), valid), |(contents, valid), request| answer(contents, valid, request));
@@ -109,7 +109,7 @@ fn rewrite(contents: &mut Contents, from: &str, to: &str, request: &Request) -> 
     if request.header("x-goog-copy-source-encryption-key-sha256") != source.metadata.key_sha256 {
         return wrong_key();
     }
-    // Like a copy between locations, a large one takes more than one call.
+    // A rewrite of a large object takes two calls, as a real GCS copy between locations can.
     if source.data.len() > 1 << 20 && request.parameter("rewriteToken") != Some("half/way") {
         return Answer::new("200 OK", json!({ "done": false, "rewriteToken": "half/way" }).to_string());
     }
@@ -158,7 +158,7 @@ fn answer(contents: &Mutex<Contents>, valid: &dyn Fn(&str) -> bool, request: &Re
     }
 }
 
-/// "Folders: list" and "Folders: delete".
+/// Handles the GCS JSON API's requests to list and delete folders, which only hierarchical buckets support.
 fn folder(contents: &mut Contents, name: &str, request: &Request) -> Answer {
     let Some(folders) = &mut contents.folders else {
         return json_error("409 Conflict", "conflict", "The bucket does not support hierarchical namespace.");
@@ -175,7 +175,7 @@ fn folder(contents: &mut Contents, name: &str, request: &Request) -> Answer {
     Answer::new("204 No Content", "")
 }
 
-/// "Customer-supplied encryption keys".
+/// Returns GCS's error for a request that lacks the object's customer-supplied encryption key.
 fn wrong_key() -> Answer {
     json_error("400 Bad Request", "resourceIsEncryptedWithCustomerEncryptionKey", "The object has another key.")
 }
@@ -196,7 +196,8 @@ fn get(key: &str, object: &Object, request: &Request) -> Answer {
     if request.header("x-goog-encryption-key-sha256") != object.metadata.key_sha256 {
         return wrong_key();
     }
-    // "Transcoding of gzip-compressed files": no request gets an object that is compressed twice, or a range of it.
+    // An object whose encoding and content type are both gzip is never served as it is stored: GCS decompresses it and
+    // ignores ranges. See "Transcoding of gzip-compressed files" in its documentation.
     let content = |name| object.metadata.content.get(name).map_or("", String::as_str);
     if content("content-encoding") == "gzip"
         && content("content-type") == "application/gzip"
@@ -233,7 +234,7 @@ fn insert(contents: &mut Contents, request: &Request) -> Answer {
     Answer::new("200 OK", resource(&key, object).to_string())
 }
 
-/// The two parts of a body of `multipart/related`: a description and the data.
+/// Splits a `multipart/related` upload into the object's JSON metadata and its data.
 fn related(request: &Request) -> (Value, Vec<u8>) {
     let kind = request.header("content-type");
     assert!(kind.starts_with("multipart/related"), "{kind}");
@@ -266,7 +267,7 @@ fn list(contents: &Contents, request: &Request) -> Answer {
     Answer::new("200 OK", body.to_string())
 }
 
-/// The XML API: `/BUCKET/KEY`.
+/// Handles a request to the XML API at `/BUCKET/KEY`, which GCS uses for multipart uploads.
 fn in_parts(contents: &mut Contents, request: &Request) -> Answer {
     let path = request.path();
     let Some((BUCKET, key)) = path[1..].split_once('/') else { return xml_error("404 Not Found", "NoSuchBucket") };

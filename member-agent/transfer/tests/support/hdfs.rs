@@ -15,7 +15,7 @@ pub struct Hdfs {
 }
 
 impl Hdfs {
-    /// With a copy of a folder at `/data/set`.
+    /// Starts HDFS with a copy of `folder` at `/data/set`.
     pub fn start(folder: &Path) -> Self {
         let data = tempfile::tempdir().unwrap();
         let mut child = Command::new(bed("hdfs"))

@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
 pub const TOKEN: &str = "hf_tester_secret";
-/// Larger files are on the content server.
+/// The size in bytes of the largest file that the Hub serves itself. Larger files are on the content server.
 const MAX_IN_GIT: usize = 2000;
 const PAGE: usize = 3;
 
@@ -25,13 +25,13 @@ type Files = BTreeMap<String, (String, Vec<u8>)>;
 pub struct State {
     pub is_private: bool,
     pub is_gated: bool,
-    /// Like a mirror, it serves all files itself, with ETags of its own.
+    /// Whether the server acts as a plain mirror of the Hub, which serves all files itself and with ETags of its own.
     pub is_plain_mirror: bool,
-    /// The links to further pages lead to the content server's port.
+    /// Whether a listing's links to further pages point to the content server's port instead of the Hub's.
     pub pages_elsewhere: bool,
     /// How many of the next requests are over the rate limit.
     pub throttled: u32,
-    /// Links with another signature have expired.
+    /// The signature that download links must have. Changing it makes all earlier links expire.
     pub signature: u32,
     /// The method and target of each request to the Hub.
     pub requests: Vec<String>,
@@ -53,7 +53,8 @@ pub struct Hub {
 struct Response(u16, String, Vec<u8>);
 
 impl Hub {
-    /// `repository` is `OWNER/NAME` or `datasets/OWNER/NAME`. The owner `renamed` redirects to `org`.
+    /// Starts a fake Hub with `repository`, which is `OWNER/NAME` or `datasets/OWNER/NAME`. Requests for the owner
+    /// `renamed` are redirected to `org`.
     pub fn start(repository: &str) -> Self {
         let listeners = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
         let urls = listeners.each_ref().map(|listener| format!("http://{}", listener.local_addr().unwrap()));
@@ -138,7 +139,7 @@ impl State {
         let (path, query) = target.split_once('?').unwrap_or((target, ""));
         let blob = |id: &str| &self.commits.values().flat_map(Files::values).find(|file| file.0 == id).unwrap().1;
         if let Some(id) = path.strip_prefix("/signed/") {
-            // A link that was asked for with a range serves no other.
+            // A download link that was signed for one byte range is valid only for that range.
             let is_valid = [None, range].into_iter().any(|range| query == self.signed(range));
             return if is_valid { contents(blob(id), &"e".repeat(64), range) } else { error(403, "") };
         } else if self.throttled > 0 {

@@ -1,4 +1,5 @@
-//! A backend that shows its calls to a hook. It takes no shortcuts, so all contents pass the hook and are read back.
+//! A storage backend wrapper that passes each call to a test's hook. It offers no optimizations that skip reads, so the
+//! hook sees all contents and every write is read back.
 
 use std::any::Any;
 use std::fs::File as FsFile;
@@ -34,13 +35,13 @@ pub enum Call<'a> {
 pub struct Hooked {
     pub reader: Arc<dyn Reader>,
     pub writer: Arc<dyn StorageBackend>,
-    /// Whether a call may go on.
+    /// Is called with each backend call, and returns whether that call may proceed.
     pub hook: Box<dyn Fn(Call<'_>) -> bool + Send + Sync>,
-    /// Whether a read that begins now never ends.
+    /// Is called at the start of each read. If it returns true, the read hangs forever.
     pub hangs: Box<dyn Fn() -> bool + Send + Sync>,
     /// A listing waits after this many entries, until the function returns true.
     pub listing_waits: Option<(usize, Box<dyn Fn() -> bool + Send + Sync>)>,
-    /// How many completions are preceded by a late part from an abandoned run.
+    /// How many upload completions are preceded by a stray part, as if an abandoned earlier run had sent it late.
     pub late_parts: AtomicUsize,
 }
 

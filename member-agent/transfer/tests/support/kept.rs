@@ -27,7 +27,8 @@ pub fn open(root: Root, copy: &Location, blocks: &BlockStore) -> KeptVersion {
     KeptVersion::new(root, copy.open().unwrap(), area_of(copy).open().unwrap(), blocks.clone(), AllLocal)
 }
 
-/// Reads every file whole, and in two ranges, which the reader itself does not check.
+/// Asserts that every file of a kept version can be read whole and in two ranges, which the reader does not verify
+/// itself.
 pub async fn assert_readable(version: &KeptVersion, root: Root, blocks: &BlockStore) {
     for (path, entry) in walk(root, blocks.getter()).map(Result::unwrap) {
         let Entry::File(file) = entry else { continue };

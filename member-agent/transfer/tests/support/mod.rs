@@ -45,7 +45,7 @@ pub struct Minio {
     pub data: tempfile::TempDir,
 }
 
-/// The path of an example, built here unless a full test run already did.
+/// Returns the path of the Cargo example `name`, and builds it unless a full test run already has.
 pub fn example(name: &str) -> PathBuf {
     let target = std::env::current_exe().unwrap().ancestors().nth(2).unwrap().to_owned();
     let example = target.join("examples").join(name);
@@ -114,7 +114,7 @@ impl Minio {
         Self::start_with(None)
     }
 
-    /// With a directory of [`self_signed`], it serves TLS.
+    /// Starts MinIO. It serves TLS if `certificates` is a directory that [`self_signed`] has filled.
     pub fn start_with(certificates: Option<&Path>) -> Self {
         let data = server_directory();
         fs::create_dir(data.path().join(BUCKET)).unwrap();
@@ -212,7 +212,7 @@ impl Drop for Minio {
     }
 }
 
-/// A location in the context that the tests share, as the locations of one agent do.
+/// Returns a location for `uri` with the `TransferContext` that all tests share, as all locations of one agent do.
 pub fn agent_location(uri: impl Into<String>) -> Location {
     static CONTEXT: OnceLock<TransferContext> = OnceLock::new();
     Location { context: CONTEXT.get_or_init(TransferContext::default).clone(), ..Location::new(uri) }
@@ -235,7 +235,7 @@ pub fn at_root(location: Location) -> Vec<SourceMount> {
     vec![SourceMount { path: RelativePath::root(), location }]
 }
 
-/// Journal, blocks and a target's parent, in one temporary directory.
+/// A temporary directory for one test, which holds the copy journal, the block store and the test's local trees.
 pub struct Bench {
     pub directory: tempfile::TempDir,
     journal: OnceLock<Journal>,
@@ -265,7 +265,7 @@ impl Bench {
     }
 }
 
-/// A job with small parts, so that small trees exercise them.
+/// Returns a copy job with a part size of 1 MiB, so that even small test trees are copied in parts.
 pub fn job(id: &str, source: Location, target: Location) -> CopyJob {
     CopyJob { streams: 4, part_size: 1 << 20, ..CopyJob::new(id, at_root(source), target) }
 }
@@ -286,7 +286,7 @@ pub fn write(root: &Path, path: &str, data: &[u8], mode: u32, mtime_ns: u64) {
     fs::File::options().read(true).open(&full).unwrap().set_modified(time).unwrap();
 }
 
-/// A tree with every kind of entry and of name.
+/// Creates a test tree at `root`, with every kind of entry and with awkward names.
 pub fn make_tree(root: &Path) {
     fs::create_dir_all(root).unwrap();
     let time = 1_700_000_000_123_456_789;
@@ -312,7 +312,7 @@ pub fn make_tree(root: &Path) {
     symlink("nowhere", root.join("dangling")).unwrap();
 }
 
-/// Everything that must be equal in a copy.
+/// Describes each entry below `root` by everything that a copy must preserve, for comparing trees.
 pub fn describe(root: &Path) -> BTreeMap<PathBuf, String> {
     let mut found = BTreeMap::new();
     let mut open = vec![root.to_owned()];
@@ -389,7 +389,7 @@ pub async fn assert_round_trip(bench: &Bench, first: Location, second: Location)
     assert_eq!((there.root, there.totals), (across.root, across.totals));
     assert_eq!(there.root, back.root);
     assert_eq!(there.bytes_copied, there.totals.bytes);
-    // Undigested scans of both ends are equal too.
+    // Scans without digests give the same result for the source and for the copy.
     let other = Bench::new();
     let a = scan(&at_root(local(&source)), &other.blocks(), CancellationToken::new()).await.unwrap();
     let b = scan(&at_root(second.clone()), &other.blocks(), CancellationToken::new()).await.unwrap();
@@ -418,13 +418,13 @@ pub async fn assert_interrupted_round_trip(bench: &Bench, target: Location, long
     discard("1", &permit(&target).await, &bench.journal()).await.unwrap();
 }
 
-/// A pass over a mirror, with no limit on deletions.
+/// Returns a job for one pass that mirrors `source` to `target`, with no limit on deletions.
 pub fn mirror(source: &Location, target: &Location, previous: Option<&CopyReport>) -> CopyJob {
     let mode = Mode::Mirror { previous: previous.map(|report| report.root), rules: MirrorRules::unlimited() };
     CopyJob { mode, reports_failures: true, ..job(&format!("mirror {}", target.uri), source.clone(), target.clone()) }
 }
 
-/// The permit to remove a location that has no nearby places and no claim.
+/// Returns the permit to remove `location`, without naming other locations that it might overlap or an owner's claim.
 pub async fn permit(location: &Location) -> fluvial_transfer::Permit {
     fluvial_transfer::Gate::new(location.clone()).open(fluvial_transfer::Intent::Remove).await.unwrap()
 }

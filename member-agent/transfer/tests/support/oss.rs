@@ -27,7 +27,7 @@ const IN_PARTS: MultipartDialect = MultipartDialect {
         with_crc(object, Answer::new("200 OK", body))
     },
 };
-/// The query parameters in use that Signature V1 covers.
+/// The query parameters that Signature V1 includes in the signed text, as far as Fluvial uses them.
 const SUBRESOURCES: [&str; 5] = ["continuation-token", "partNumber", "tagging", "uploadId", "uploads"];
 const UNRESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 const IN_PATHS: &AsciiSet = &UNRESERVED.remove(b'/');
@@ -93,7 +93,7 @@ fn refused(request: &Request) -> Option<Answer> {
     (signature != right).then(|| error("403 Forbidden", "SignatureDoesNotMatch"))
 }
 
-/// "Include signatures in the Authorization header", version 1.
+/// Computes the request's expected OSS signature of version 1.
 fn version_1(request: &Request) -> String {
     let mut text = format!(
         "{}\n{}\n{}\n{}\n",
@@ -120,7 +120,7 @@ fn version_1(request: &Request) -> String {
     BASE64_STANDARD.encode(mac.finalize().into_bytes())
 }
 
-/// "Include a V4 signature in the Authorization header".
+/// Computes the request's expected OSS signature of version 4.
 fn version_4(request: &Request, scope: &str, additional: &str) -> String {
     let encoded = |text: &str| utf8_percent_encode(text, UNRESERVED).to_string();
     let mut query: Vec<String> = request
@@ -168,7 +168,7 @@ fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// "Check data integrity by using CRC-64".
+/// Adds the object's CRC-64 to `answer`, in the header that OSS clients use to check data integrity.
 fn with_crc(object: &Object, answer: Answer) -> Answer {
     answer.with("x-oss-hash-crc64ecma", crc_fast::checksum(crc_fast::CrcAlgorithm::Crc64Xz, &object.data).to_string())
 }

@@ -82,7 +82,7 @@ impl Proxy {
         let asked = Arc::new(Mutex::new(Vec::new()));
         let given = asked.clone();
         let rule = Arc::new(rule);
-        // Ends with the process of the test.
+        // The listener thread is never joined. It ends when the test process exits.
         std::thread::spawn(move || {
             for client in listener.incoming().flatten() {
                 let asked = given.clone();
@@ -93,7 +93,7 @@ impl Proxy {
         Self { port, asked }
     }
 
-    /// How many requests of objects with this method were made.
+    /// Counts the requests for objects that had this HTTP method. An empty `method` counts all of them.
     pub fn count(&self, method: &str) -> usize {
         self.asked.lock().unwrap().iter().filter(|line| line.starts_with(method)).count()
     }

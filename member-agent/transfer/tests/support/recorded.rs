@@ -36,7 +36,7 @@ impl Request {
         self.headers.get(name).map_or("", String::as_str)
     }
 
-    /// The value of a parameter; empty without one.
+    /// Returns the query parameter `name`: `None` if it is absent, and an empty string if it has no value.
     pub fn parameter(&self, name: &str) -> Option<&str> {
         let found = self.query.iter().find(|(key, _)| key == name)?;
         Some(found.1.as_deref().unwrap_or_default())
@@ -46,7 +46,7 @@ impl Request {
         decoded(&self.raw_path)
     }
 
-    /// What the headers say about a new object. User metadata has the prefix `before`.
+    /// Reads a new object's metadata from the request headers. Headers of user metadata start with the prefix `before`.
     pub fn metadata(&self, before: &str) -> Metadata {
         let named = self.headers.iter().filter_map(|(name, value)| Some((name.strip_prefix(before)?, value)));
         let content = CONTENT_HEADERS.iter().filter_map(|(name, _)| Some((*name, self.headers.get(*name)?.clone())));
@@ -119,7 +119,7 @@ pub struct Metadata {
 pub struct Object {
     pub data: Vec<u8>,
     pub metadata: Metadata,
-    /// Derived from the contents only.
+    /// The object's ETag, which depends only on its contents.
     pub etag: String,
     pub generation: u64,
 }
@@ -172,7 +172,8 @@ pub fn etag(data: &[u8]) -> String {
     blake3::hash(data).to_hex()[..32].to_uppercase()
 }
 
-/// Whether a checksum was given, in base64, and is not the MD5 of the data.
+/// Whether the base64 checksum `given` differs from the MD5 of `data`. An empty `given` means that there is none to
+/// check.
 pub fn is_wrong_md5(given: &str, data: &[u8]) -> bool {
     !given.is_empty() && given != BASE64_STANDARD.encode(Md5::digest(data))
 }
@@ -205,7 +206,7 @@ impl Contents {
         id
     }
 
-    /// Takes a part; returns its ETag, or nothing without such an upload.
+    /// Stores a part of a multipart upload and returns its ETag, or `None` if there is no such upload.
     fn part(&mut self, id: &str, key: &str, number: u32, data: Vec<u8>) -> Option<String> {
         let upload = self.uploads.get_mut(id).filter(|upload| upload.key == key)?;
         let etag = etag(&data);
@@ -300,7 +301,8 @@ impl Contents {
         Some(answer)
     }
 
-    /// A page of objects with `prefix`, from `first` on and after `behind`, and the continuation token.
+    /// Returns one page of the objects whose keys start with `prefix`, are at least `first` and are greater than
+    /// `behind`. Also returns the continuation token if more objects follow.
     pub fn page(&self, prefix: &str, first: &str, behind: &str) -> (Vec<(&String, &Object)>, Option<String>) {
         let mut all = self
             .objects

@@ -18,12 +18,12 @@ use fluvial_transfer::{Location, TransferContext};
 use nix::unistd::{getgid, getuid};
 
 pub const PASSWORD: &str = "tester-secret";
-/// `openssl passwd -6 -salt fluvial tester-secret`
+/// The hash of the test user's password, made with `openssl passwd -6 -salt fluvial tester-secret`.
 const PASSWORD_HASH: &str =
     "$6$fluvial$K7bsQoxaB6jJ0Sa6wv2byVhowRR8qEM05f4dskOZw5huhGcfa4QqABY3LFaCPjlzElaOxsVmLeeW6yuc8J6zc1";
 const NOBODY: u32 = 65534;
 
-/// The line to the server.
+/// The state of the TCP forwarder in front of the SSH server, which counts connections and can cut them.
 #[derive(Default)]
 pub struct Line {
     pub connections: AtomicU64,
@@ -52,7 +52,7 @@ fn account() -> (u32, u32) {
 }
 
 impl Sshd {
-    /// `program` is the test bed's `sshd`, and `sftp_flags` are those of `sftp-server`.
+    /// Starts an SSH server. `program` is the test bed's `sshd`, and `sftp_flags` are passed to `sftp-server`.
     pub fn start(program: &Path, sftp_flags: &str) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let port = listener.local_addr().unwrap().port();

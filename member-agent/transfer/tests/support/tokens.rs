@@ -26,10 +26,10 @@ pub struct State {
     pub asked: Vec<Asked>,
     /// Every issued token and its expiry. A token is the name of the service and a number, such as `gce-1`.
     pub issued: BTreeMap<String, Instant>,
-    /// The status, with any further header lines, and the body of every answer while it is set.
+    /// If set, every request fails with this response: a status with any further header lines, and a body.
     pub failure: Option<(String, String)>,
-    /// The id and secret that AWS and Alibaba Cloud hand out, for a store that checks signatures. Those of AWS then
-    /// have no session token, which MinIO would refuse.
+    /// The access key id and secret that the fake AWS and Alibaba Cloud services issue, for a store that checks
+    /// signatures. If they are set, AWS issues no session token, because MinIO would refuse it.
     pub keys: Option<(String, String)>,
 }
 
@@ -41,7 +41,8 @@ pub struct Tokens {
 }
 
 impl Tokens {
-    /// Its tokens last for `life`. It ends with the process.
+    /// Starts the fake token services, which run until the process exits. The tokens that they issue are valid for
+    /// `life`.
     pub fn start(life: Duration) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let tokens = Self { url: format!("http://{}", listener.local_addr().unwrap()), life, state: Arc::default() };
@@ -64,7 +65,8 @@ impl Tokens {
         self.state().issued.get(token).is_some_and(|end| Instant::now() < *end)
     }
 
-    /// Points every token and metadata service here. With only these, each cloud uses the machine's identity.
+    /// Returns environment variables that point each cloud's token and metadata services at this server. If no others
+    /// are set, each cloud uses the machine's identity.
     pub fn variables(&self) -> Vec<(String, String)> {
         let names = [
             "AWS_EC2_METADATA_SERVICE_ENDPOINT",

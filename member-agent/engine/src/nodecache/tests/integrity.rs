@@ -8,7 +8,7 @@ fn path(text: &str) -> RelativePath {
     RelativePath::parse(text).unwrap()
 }
 
-/// A cache that has loaded one file, with the request and the path of the cached file.
+/// Loads one file with `contents` into a new cache. Returns the cache, the request and the path of the cached file.
 async fn loaded(bed: &Bed, contents: &[u8]) -> (NodeCache, CacheRequest, PathBuf) {
     bed.write("a", contents, 1);
     let request = bed.request("set", bed.version(&["a"], true));

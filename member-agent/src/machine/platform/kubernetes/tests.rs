@@ -20,7 +20,8 @@ fn a_missing_storage_or_grant_is_no_final_refusal_and_keeps_its_cause() {
     assert_eq!(of(Status::invalid_argument("wrong mode")), Refusal::Final("wrong mode".into()));
 }
 
-/// An API server that takes every token for that of a pod of this service account on the node `one`.
+/// Returns a client of a fake API server, which reports every token as belonging to a pod of `account` on the node
+/// `one`.
 fn api_server(account: &str) -> kube::Client {
     let user = json!({
         "username": format!("system:serviceaccount:{account}"),
@@ -41,7 +42,7 @@ fn api_server(account: &str) -> kube::Client {
 #[tokio::test]
 async fn only_a_pod_of_the_daemon_set_joins_and_only_as_its_own_node() {
     for (account, node, code, message) in [
-        // The gate lets this one pass, and then finds no hub to ask for the certificate.
+        // This pod passes the authorization check, and fails only because no hub is connected to issue its certificate.
         ("agents:fluvial-node", "one", Code::Unavailable, "no connection to any hub"),
         ("agents:fluvial-node", "two", Code::PermissionDenied, "the pod runs on node"),
         ("agents:default", "one", Code::PermissionDenied, "is not system:serviceaccount:agents:fluvial-node"),

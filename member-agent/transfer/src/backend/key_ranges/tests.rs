@@ -20,11 +20,12 @@ enum Store {
     Ordered,
     IgnoresStart,
     RefusesOtherPrefixes,
-    /// Lists `a/b` before `a.b`.
+    /// The store lists directory by directory, so `a/b` comes before `a.b`, unlike in byte order.
     ByDirectory,
 }
 
-/// The keys that arrive, the requests, and the round trips that they take.
+/// Lists `keys` from a simulated store. Returns the listed keys, the number of requests, and the duration in round
+/// trips.
 fn listed(keys: &BTreeSet<String>, page_size: usize, store: Store) -> (Vec<String>, usize, u64) {
     let order = |key: &str| if store == Store::ByDirectory { key.replace('/', "\0") } else { key.to_owned() };
     let mut sorted: Vec<_> = keys.iter().map(|key| (order(key), key)).collect();

@@ -1,4 +1,4 @@
-//! The window on simulated paths, in simulated time.
+//! Tests the concurrency window of transfers on simulated network paths, in simulated time.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -7,14 +7,14 @@ use super::*;
 
 const MS: Duration = Duration::from_millis(1);
 
-/// A queue that serves `rate` transfers a second, a round trip away.
+/// A simulated network path to a store, modelled as a queue that serves `rate` transfers per second.
 #[derive(Clone, Copy)]
 struct Path {
     round_trip_ms: u32,
     rate: u32,
-    /// It refuses what would have to queue for longer.
+    /// The longest time that a transfer may queue. The store refuses one that would have to wait longer.
     patience: Duration,
-    /// It refuses one in so many at any load.
+    /// The store refuses one in this many transfers, whatever its load.
     refuses_every: u32,
 }
 
@@ -30,13 +30,14 @@ enum Event {
 }
 
 struct Outcome {
-    /// Of the path's rate.
+    /// The throughput that was reached, as a fraction of the path's rate.
     share: f64,
-    /// Of the transfers.
+    /// The number of refusals, as a fraction of the number of transfers.
     refused: f64,
 }
 
-/// A new connection takes a round trip, and a refused transfer is sent again after 100 to 300 ms, as the backends do.
+/// Simulates `transfers` transfers over `path`, limited by `window`. A new connection costs a round trip, and a refused
+/// transfer is retried after 100 to 300 ms, as in the real backends.
 fn simulate(window: &mut Window, path: Path, transfers: u32) -> Outcome {
     let round_trip = path.round_trip_ms * MS;
     let service = 1000 * MS / path.rate;

@@ -11,7 +11,7 @@ use fluvial_transfer::backend::{Attributes, Detail};
 use crate::contract::{file, listed, path};
 use crate::support::recorded::{Answer, Request, serve};
 
-/// The whole bucket of a server that gives these answers.
+/// Starts a fake server that responds with `answer`, and returns the location of its whole bucket.
 fn bucket(scheme: &str, answer: impl Fn(&Request) -> Answer + Send + Sync + 'static) -> Location {
     let port = serve(answer, |answer, request| answer(request));
     let mut location = Location::new(format!("{scheme}://bucket"));

@@ -96,7 +96,7 @@ async fn a_bucket_that_only_takes_new_objects_gets_them_in_every_pass() {
         let bench = Bench::new();
         let source = local(&bench.path("source"));
         let target = gcs.location_at(proxy.port, "copy");
-        // The first probe stays in the bucket, and is in the way of the second.
+        // Probe twice: the first probe object cannot be removed, so the second probe finds it still in the bucket.
         for _ in 0..2 {
             let refused = probe(&target, Access::Write).await.unwrap_err().to_string();
             assert!(refused.starts_with("remove "), "{refused}");

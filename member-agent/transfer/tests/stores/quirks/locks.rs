@@ -20,7 +20,8 @@ fn with_locks() -> Minio {
     minio
 }
 
-/// A pass from the prefix `source` to `copy`, as `--keep-locks` makes it. `ports` lead to the two ends.
+/// Returns a sync job with `--keep-locks` from the prefix `source` to `copy`. `ports` are those of the source and
+/// target.
 fn keeping_locks(minio: &Minio, ports: [u16; 2], previous: Option<&CopyReport>) -> CopyJob {
     let end = |port, prefix| {
         let mut location = Location { uri: format!("s3://locked/{prefix}"), ..minio.location_at(port, "") };
@@ -104,7 +105,7 @@ async fn an_object_in_a_class_that_the_target_lacks_is_copied_and_reported() {
     let reduced = "x-amz-storage-class: REDUCED_REDUNDANCY";
     minio.request("PUT", "locked/source/cold", &[reduced, HOLD, "x-amz-tagging: team=ml"], "1");
     minio.request("PUT", "locked/source/plain", &[], "2");
-    // To the agent, the source has a class that MinIO lacks.
+    // The proxy makes the source object appear to have the storage class `STANDARD_IA`, which MinIO does not support.
     let source = Proxy::start(minio.port, |asked| {
         if asked.target.contains("list-type") && asked.target.ends_with("prefix=source%2F") {
             let object = |name: &str, data: &str, class: &str| {

@@ -1,4 +1,4 @@
-//! What a store would drop or bill without a word is reported, or refused before it happens.
+//! Tests that data which a store would silently drop, or silently bill for, is reported or refused beforehand.
 
 use fluvial_base::file_report::FileReason;
 use fluvial_base::storage_check::Outcome;
@@ -10,7 +10,8 @@ use crate::contract::{file, path};
 use crate::support::proxy::{Act, Proxy};
 use crate::support::*;
 
-/// A proxy that adds these header lines to the answers about objects, or removes those that begin with `removed`.
+/// Starts a proxy that edits responses about objects: it adds the headers `added`, or drops those that start with
+/// `removed`.
 fn editing(minio: &Minio, added: &'static str, removed: &'static [&'static str]) -> Proxy {
     Proxy::start(minio.port, move |asked| match asked.object() {
         false => Act::Pass,

@@ -1,4 +1,5 @@
-//! Where single services differ from the servers of the contract suite. A proxy plays the difference.
+//! Tests the ways in which particular storage services differ from the contract tests' servers. A proxy simulates each
+//! one.
 
 use fluvial_transfer::backend::objects::Objects;
 use fluvial_transfer::backend::{Attributes, Detail, Reader as _, StorageBackend, Tag};
