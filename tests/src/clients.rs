@@ -280,7 +280,7 @@ async fn work(
 ) -> Vec<(usize, Operation)> {
     let mut operations = Vec::new();
     let mut connection = None;
-    // The last observed state of each register, which swaps expect.
+    // The last observed state of each register, which the next compare-and-swap uses as its expected state.
     let mut seen = initial;
     let mut turn = client;
     // The registers whose last write has an unknown outcome. The next operation on such a register is a read.
@@ -345,7 +345,8 @@ enum Ending {
     Closed,
 }
 
-/// Watches all registers on one hub from a revision, resuming after disconnects. Returns the stretches of each register.
+/// Watches all registers on one hub from revision `from`, resuming after disconnects. Returns each register's events,
+/// in stretches without gaps in the history.
 async fn watch(shared: Arc<Shared>, address: String, from: u64) -> Vec<Vec<Stretch>> {
     let mut ended = vec![Vec::new(); shared.registers.len()];
     let mut current = vec![Stretch::after(from); shared.registers.len()];

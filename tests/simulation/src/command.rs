@@ -149,7 +149,7 @@ fn show(runner: &Runner, options: Options, report: &Report) {
     println!("to reproduce: just simulate {} --seconds {} --trace", options.seed, options.seconds);
 }
 
-/// Whether some seed finds the bug.
+/// Runs seeds 1 to `max` with `bug` injected, and returns whether any of them detects it.
 fn find(runner: &Runner, bug: Bug, max: u64, seconds: u64) -> bool {
     let started = Instant::now();
     let mut seeds = (1..=max).map(|seed| Options { seed, seconds, bug: Some(bug) });

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 
 use fluvial_model::poison::Locked as _;
 
-/// Counts by name; clones share them.
+/// Counters of simulation events, by name. Clones share the same counters.
 #[derive(Debug, Clone, Default)]
 pub struct Figures(Arc<Mutex<BTreeMap<String, u64>>>);
 

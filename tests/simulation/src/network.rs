@@ -106,7 +106,7 @@ impl Inner {
 #[derive(Clone)]
 pub struct Network(Arc<Mutex<Inner>>);
 
-/// A machine's address by host name.
+/// Returns a machine's address as `HOST:PORT`.
 pub fn name(node: u64) -> String {
     format!("node-{node}:{PORT}")
 }

@@ -67,9 +67,9 @@ pub struct Plan {
     pub clusters: u64,
     pub clients: usize,
     pub watchers: usize,
-    /// How long faults last, in virtual milliseconds.
+    /// The length of the run's phase in which faults are injected, in virtual milliseconds.
     pub ticks: u64,
-    /// The mean time between two faults.
+    /// The mean time between two faults, in virtual milliseconds.
     pub pause: u64,
     pub faults: Vec<Fault>,
     /// The maximum normal network latency, in milliseconds.

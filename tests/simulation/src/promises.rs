@@ -40,7 +40,7 @@ pub struct Promises {
     held: BTreeMap<String, u64>,
 }
 
-/// The version that clients gave this work; it increases with each update.
+/// Returns the version number that the simulated clients put in this work. It increases with each update.
 pub fn version(work: &Work) -> u64 {
     match work {
         Work::Cache(cache) => cache.root.parse().unwrap_or(0),

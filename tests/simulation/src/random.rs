@@ -11,7 +11,7 @@ pub fn number(variable: &str) -> Option<u64> {
     std::env::var(variable).ok()?.parse().ok()
 }
 
-/// `FLUVIAL_SEED`, or a seed that no other run had.
+/// Returns the seed in `FLUVIAL_SEED`, or else a fresh one from the clock.
 ///
 /// # Panics
 /// Never on a machine whose clock is after 1970.

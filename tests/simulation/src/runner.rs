@@ -40,14 +40,14 @@ impl Report {
     }
 }
 
-/// Starts processes that simulate.
+/// Runs simulation seeds, each in a child process.
 pub struct Runner {
     program: PathBuf,
     scratch: tempfile::TempDir,
 }
 
 impl Runner {
-    /// `program` is this program or one that understands the same hidden arguments: see [`serve`].
+    /// Creates a runner that starts `program` for each seed. That program must pass its hidden arguments to [`serve`].
     pub fn new(program: &Path) -> Self {
         let memory = Path::new("/dev/shm");
         // Prefer an in-memory file system: durability is simulated anyway.

@@ -13,9 +13,9 @@ use crate::network::Calls;
 use crate::shared::ServingNode;
 use crate::world::World;
 
-/// The store's recovery deadline after the last fault.
+/// How long the store may take to recover after the last fault, in virtual milliseconds.
 const RECOVERY_DEADLINE: u64 = 40_000;
-/// The additional deadline for agents to converge. An agent can be in a 30 s back-off.
+/// How much longer agents may take to converge, in virtual milliseconds. An agent can be in a 30 s back-off.
 const AGREED: u64 = 60_000;
 
 impl World {

@@ -15,7 +15,7 @@ use crate::figures::Figures;
 use crate::history::Operation;
 use crate::random::Random;
 
-/// Everything that happened, one line each, with the tick.
+/// The log of a simulation run: one line for each event, with its virtual time.
 #[derive(Clone, Default)]
 pub struct Trace(Arc<Mutex<(u64, String)>>);
 
@@ -55,7 +55,7 @@ pub struct Watched {
     pub notifications: Vec<(u64, String, u64)>,
 }
 
-/// What the clients know at the end.
+/// Everything that the simulated clients have observed, which is checked at the end of the run.
 #[derive(Debug, Default)]
 pub struct Records {
     /// The history of operations on each register.
@@ -69,7 +69,7 @@ pub struct Records {
     pub violation: Option<String>,
 }
 
-/// Shared by all tasks on the simulation's single thread.
+/// The state that all simulated clients and checkers share. They all run on one thread.
 pub struct SharedState {
     pub serving_nodes: Mutex<BTreeMap<u64, ServingNode>>,
     pub records: Mutex<Records>,
@@ -121,7 +121,7 @@ impl SharedState {
         Duration::from_nanos(now)
     }
 
-    /// A value that no other write has.
+    /// Returns a register value that no other write of this run uses.
     pub fn value(&self) -> u64 {
         self.values.fetch_add(1, Ordering::Relaxed) + 1
     }

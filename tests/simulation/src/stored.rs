@@ -16,7 +16,7 @@ use crate::clients::ask;
 use crate::promises::Promises;
 use crate::shared::SharedState;
 
-/// The generation and the number of a report.
+/// Returns a report's generation and sequence number, which the simulation stores in its `cached_bytes`.
 pub fn number(report: &StoredReport) -> (u64, u64) {
     match &report.report {
         Report::Cache(cache) => (report.generation, cache.cached_bytes),
@@ -42,7 +42,7 @@ pub async fn watch(shared: Arc<SharedState>, promises: Arc<Mutex<Promises>>) {
     }
 }
 
-/// The first confirmed report that is not in the store.
+/// Looks for a report that a hub has confirmed as stored but that the store lacks, and returns the first one.
 async fn missing(
     store: RaftStore,
     cluster: String,

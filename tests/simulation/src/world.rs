@@ -37,7 +37,7 @@ use crate::stored;
 
 /// The first agent's machine id; hubs have lower ids.
 const AGENTS: u64 = 101;
-/// The deadline for forming a cluster without faults.
+/// How long the hubs may take to form a cluster without faults, in virtual milliseconds.
 const FORMATION_DEADLINE: u64 = 20_000;
 /// Ticks between checks of the Raft state.
 const CHECK_INTERVAL: u64 = 5;
@@ -55,7 +55,7 @@ pub struct Options {
 pub struct Outcome {
     /// The violation, if any.
     pub fault: Option<String>,
-    /// Why nothing was tested.
+    /// Why the run tested nothing, if it served no request or no fault took effect.
     pub idle: Option<String>,
     pub figures: BTreeMap<String, u64>,
     pub trace: String,

@@ -81,7 +81,7 @@ impl Tally {
         }
     }
 
-    /// The effects that none of them had.
+    /// Returns the fault effects in `EFFECTS` that none of the seeds has produced.
     fn missing(&self) -> Vec<&'static str> {
         let happened = |effect: &str| self.totals.get(effect).is_some_and(|number| *number > 0);
         EFFECTS.into_iter().filter(|effect| !happened(effect)).collect()
@@ -92,7 +92,7 @@ impl Tally {
 fn fixed_seeds_violate_no_invariant() {
     let runner = runner();
     let mut tally = Tally::default();
-    // As many as CI has time for; `just simulate` runs more.
+    // Run only as many seeds as CI has time for. `just simulate` runs more.
     let mut seeds = 3..=6;
     runner.run_all(
         || seeds.next().map(options),

@@ -14,7 +14,7 @@ use anyhow::{Context as _, Result, ensure};
 use clap::Parser;
 use serde_json::Value;
 
-/// The tests: everything in these modules.
+/// The nextest filter that selects the hub fault-injection tests.
 const TESTS: &str = "package(fluvial-tests) & test(/^hub_(clocks|damage|disks|faults|members)::/)";
 
 #[derive(Debug, Parser)]
@@ -30,7 +30,7 @@ fn nextest(what: &str) -> Command {
     command
 }
 
-/// The names of the tests.
+/// Lists the names of the fault-injection tests with `cargo nextest list`.
 fn names() -> Result<BTreeSet<String>> {
     let output = nextest("list").args(["--message-format", "json"]).output().context("starting cargo nextest")?;
     ensure!(output.status.success(), "cargo nextest list: {}", String::from_utf8_lossy(&output.stderr));

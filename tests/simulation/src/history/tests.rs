@@ -200,14 +200,14 @@ proptest! {
         let mut operations = valid_history(&choices);
         let written: Vec<u64> = operations.iter().filter_map(Operation::wrote).collect();
         prop_assume!(written.len() > 1);
-        // Long after all of them.
+        // Add a read of the first written value, long after all other operations have finished.
         operations.push(at(9, read(written[0]), 1_000_000, 1_000_001));
         prop_assume!(!may_be_last(&operations, written[0]));
         prop_assert!(!fits(&operations));
     }
 }
 
-/// Whether no other write is wholly after that of `value`.
+/// Whether the write of `value` could be the last one, because no other write began after it had returned.
 fn may_be_last(operations: &[Operation], value: u64) -> bool {
     let of = operations.iter().find(|one| one.wrote() == Some(value)).unwrap();
     operations.iter().all(|one| one.wrote().is_none() || Some(one.called) <= of.answered)

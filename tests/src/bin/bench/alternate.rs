@@ -23,7 +23,7 @@ pub(crate) struct Arguments {
     benchmark: Vec<String>,
 }
 
-/// What is needed of a line that a benchmark prints.
+/// The fields that the comparison needs from one JSON line of a benchmark's output.
 #[derive(Deserialize)]
 struct Figure {
     case: String,

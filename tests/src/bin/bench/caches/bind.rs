@@ -54,7 +54,7 @@ pub(crate) async fn run(size: Size, report: &mut Report) -> Result<()> {
     programs::fluvial()?;
     let (nodes, datasets) = if size == Size::Small { (1_000, 500) } else { (10_000, 5_000) };
     let mut bed = block_in_place(|| Bed::start(nodes))?;
-    // Compare against the design target, if there is one.
+    // Reports one case, compared with its target value `limit` if it has one.
     let mut add = |case: &str, unit, ours: f64, limit: Option<f64>, note: &str| {
         let case = case.to_owned();
         let note = format!("{nodes} nodes; {note}");

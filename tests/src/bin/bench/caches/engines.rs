@@ -40,7 +40,7 @@ struct Contender {
 
 /// Runs the benchmark.
 pub(crate) fn run(size: Size, report: &mut Report) -> Result<()> {
-    // A round takes minutes, most of them in Alluxio.
+    // A round takes minutes, most of them in Alluxio, so the small size runs only one.
     let rounds = if matches!(size, Size::Small) { 1 } else { 5 };
     let plan = Plan { small_files: 500, rounds, ..Plan::of(size) };
     let folder = tempfile::Builder::new().prefix("bench-engines-").tempdir()?;

@@ -26,7 +26,7 @@ const FILES: usize = 4;
 const KBIT: u32 = 400_000;
 const MIB: usize = 1 << 20;
 
-/// Elapsed seconds, and MiB sent by the store.
+/// The cost of one run: the elapsed seconds, and the MiB that the store sent.
 type Cost = (f64, f64);
 
 /// Runs the benchmark.

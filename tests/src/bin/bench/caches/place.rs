@@ -28,7 +28,8 @@ pub(crate) async fn run(size: Size, report: &mut Report) -> Result<()> {
     // Only build the binary; the cluster helpers locate it.
     programs::fluvial()?;
     let nodes = if size == Size::Small { 99 } else { 999 };
-    // Use a fresh cluster for each, so that earlier pods do not use up capacity.
+    // Measure with and without the webhook in separate clusters, so that one run's pods do not use up the other's
+    // capacity.
     let [with, without] =
         [json!({}), json!({ INJECTION_LABEL: "false" })].map(|labels| block_in_place(|| measure(nodes, &labels)));
     let with = with?;

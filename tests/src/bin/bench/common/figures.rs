@@ -80,10 +80,10 @@ impl Unit {
     }
 }
 
-/// The peer name used when comparing against a design target.
+/// The name that is printed in place of a peer program's when a result is compared with a fixed target value.
 pub(crate) const DESIGN: &str = "the design's limit";
 
-/// A case's raw results, per round for both sides.
+/// The raw results of one benchmark case: a value per round, for Fluvial and for the program it is compared with.
 #[derive(Debug)]
 pub(crate) struct Case<'a> {
     pub(crate) area: &'static str,
@@ -92,7 +92,7 @@ pub(crate) struct Case<'a> {
     pub(crate) ours: &'a [f64],
     pub(crate) peer: &'a [f64],
     pub(crate) peer_name: &'a str,
-    /// The design's target ratio.
+    /// The factor by which Fluvial should beat the peer program, if the case has such a target.
     pub(crate) bar: Option<f64>,
     pub(crate) note: String,
 }
@@ -135,7 +135,7 @@ impl Line {
     }
 }
 
-/// What has been printed so far.
+/// The results that a benchmark has printed so far, kept for the final table.
 #[derive(Debug, Default)]
 pub(crate) struct Report {
     lines: Vec<Line>,
@@ -178,7 +178,8 @@ fn ratio(unit: Unit, ours: f64, peer: f64) -> f64 {
     if unit.more_is_better() { ours / peer } else { peer / ours }
 }
 
-/// The lowest and the highest ratio of the rounds, each with the peer's result of the same round, or with its only one.
+/// Returns the lowest and highest improvement factor among the rounds. Each round is compared with the peer's result of
+/// the same round, or with the peer's only result.
 fn spread(unit: Unit, ours: &[f64], peer: &[f64]) -> Option<[f64; 2]> {
     if ours.len() < 2 || ![1, ours.len()].contains(&peer.len()) {
         return None;

@@ -49,7 +49,7 @@ impl CopyTool {
         }
     }
 
-    /// The flags and what they verify.
+    /// Returns a note for the results that names the tool's flags and says what it verifies.
     pub(crate) fn note(self) -> String {
         match self {
             Self::Rclone(setting) => setting.note(),

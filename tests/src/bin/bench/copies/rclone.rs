@@ -44,7 +44,7 @@ impl Setting {
         }
     }
 
-    /// The flags and what they verify.
+    /// Returns a note for the results that names rclone's flags in this setting and says what it verifies.
     pub(crate) fn note(self) -> String {
         let verifies = match self {
             Self::Checksum => "checks sizes and MD5 sums that S3 reports, reads nothing back",

@@ -109,7 +109,8 @@ enum Route {
 impl Route {
     const ALL: [Self; 3] = [Self::PathToS3, Self::S3ToPath, Self::S3ToS3];
 
-    /// The case name. The route with a design target has no prefix.
+    /// Returns the benchmark case's name for this route and workload. S3 to S3, the route with a target ratio, has no
+    /// prefix.
     fn case(self, shape: &str) -> String {
         match self {
             Self::PathToS3 => format!("path-s3-{shape}"),
@@ -128,7 +129,7 @@ struct Rounds {
     checked: Vec<Usage>,
 }
 
-/// Servers, trees and programs.
+/// What the cases of the `transfer` benchmark share: the MinIO server, the copy tools and the working directory.
 struct Bench {
     minio: Minio,
     movers: CopyTools,

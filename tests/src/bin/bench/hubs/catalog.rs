@@ -64,7 +64,7 @@ impl Arguments {
 
 struct Catalog<'a> {
     hubs: Hubs,
-    /// Reused across queries.
+    /// The connection to the hub, which is reused across queries.
     client: Option<Connection>,
     datasets: usize,
     report: &'a mut Report,
@@ -394,7 +394,8 @@ impl Catalog<'_> {
             std::fs::write(&csv, &page)?;
             postgres.load(table, &csv)?;
             let text = std::str::from_utf8(&page)?;
-            // Namespace and name come first in both tables, and hold no commas.
+            // Start the next page after the last row's name. Namespace and name are the first two columns and contain
+            // no commas.
             let Some(last) = text.lines().skip(1).last() else { break };
             after = last.split(',').nth(1).context("the row has no second column")?.to_owned();
         }

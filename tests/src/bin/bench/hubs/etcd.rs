@@ -79,7 +79,7 @@ impl Etcd {
         self.members.address(member)
     }
 
-    /// The benchmark target for the given protocol.
+    /// Returns the addresses, leader first, and the TLS settings that benchmark clients need to call etcd with `api`.
     pub(crate) async fn side(&self, api: Api) -> Side {
         let leader = self.leader().await;
         let addresses = (0..MEMBERS).map(|n| self.address((leader + n) % MEMBERS)).collect();

@@ -54,7 +54,7 @@ pub(crate) struct Arguments {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 enum Part {
     Members,
-    /// The beginning of `members`, up to the first changes.
+    /// Only the start of the `members` scenario: stops after measuring how fast Placement changes reach the members.
     Changes,
     Rules,
 }
@@ -243,7 +243,7 @@ impl<'a> Fleet<'a> {
         tokio::time::sleep(self.plan.idle / 2).await;
         self.memory("rss")?;
         let taken = cores(&self.processes(), self.plan.idle).await?;
-        // A tenth of a core per 1,000 agents with 5 s heartbeats.
+        // The target is a tenth of a core per 1,000 agents, with heartbeats every 5 s.
         let limit = self.plan.members as f64 / 10_000.0;
         self.add("idle-cpu", Unit::Cores, taken, limit, "all hubs together, with heartbeats every 5 s")
     }
@@ -322,7 +322,8 @@ impl<'a> Fleet<'a> {
         self.percentiles(case, times, note)
     }
 
-    /// Reports the times of several changes, each of which is a round.
+    /// Reports the 99th percentile of the time that a change takes to reach the members. Each change counts as one
+    /// round.
     fn percentiles(&mut self, case: &str, mut changes: Vec<Vec<Duration>>, note: &str) -> Result<()> {
         changes.iter_mut().for_each(|times| times.sort_unstable());
         let of_each = |percent| Vec::from_iter(changes.iter().map(|times| milliseconds(percentile(times, percent))));

@@ -44,7 +44,8 @@ impl Plan {
     }
 }
 
-/// The design's target ratio for a case.
+/// Returns the factor by which the hubs should beat etcd for this request type and number of clients, if there is a
+/// target.
 fn bar(kind: Kind, clients: usize) -> Option<f64> {
     match (kind, clients) {
         (Kind::Read, 1 | 64 | 256) => Some(1.5),

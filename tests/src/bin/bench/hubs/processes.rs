@@ -160,7 +160,7 @@ impl Hubs {
         self.addresses[hub].clone()
     }
 
-    /// The benchmark target for these hubs.
+    /// Returns the addresses, leader first, and the TLS settings that benchmark clients need to call these hubs.
     pub(crate) async fn side(&self) -> Side {
         let leader = self.leader().await;
         let addresses = (0..self.count()).map(|n| self.address((leader + n) % self.count())).collect();

@@ -221,7 +221,7 @@ impl Fleet<'_> {
     }
 }
 
-/// The cores that the hub uses, and the scans, health checks and reports of the members per second.
+/// The measured load: the cores that the hub uses, and the members' scans, health checks and reports per second.
 struct Load {
     cores: f64,
     scans: f64,

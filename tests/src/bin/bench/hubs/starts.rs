@@ -64,7 +64,8 @@ fn outdate_rows(data_dir: &Path) -> Result<()> {
     Ok(fs::write(seal, json!({ "bytes": file.metadata()?.len(), "crc32c": crc32c }).to_string())?)
 }
 
-/// The hub's other databases have seals too.
+/// Searches `directory` recursively for the catalog's seal file, which marks a clean shutdown. It ignores the seals of
+/// the hub's other databases.
 fn find_seal(directory: &Path) -> Option<PathBuf> {
     let is_of_catalog = |name: &str| name.starts_with("catalog-") && name.ends_with(".seal");
     fs::read_dir(directory).ok()?.flatten().find_map(|entry| {

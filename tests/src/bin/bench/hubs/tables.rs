@@ -1,4 +1,5 @@
-//! Benchmarks the description of a table of 100,000 Parquet files in a bucket, beside PyArrow, which reads every footer.
+//! Benchmarks how fast Fluvial reads the schema and row count of a table of 100,000 Parquet files in a bucket. It is
+//! compared with PyArrow, which reads every footer.
 
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -32,7 +33,7 @@ fn python(script: &str, arguments: &[&str]) -> Result<Vec<u8>> {
     Ok(output.stdout)
 }
 
-/// Waits until a version is described. Returns the seconds since the call, and the table's row of `tables`.
+/// Waits until the catalog's SQL table `tables` has a row for `version`. Returns the seconds waited, and that row.
 fn described(api: &Api, version: u64) -> Result<(f64, Value)> {
     let started = Instant::now();
     loop {

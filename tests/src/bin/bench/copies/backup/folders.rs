@@ -119,7 +119,8 @@ fn change_one_percent(files: &[PathBuf], round: usize) -> Result<()> {
     Ok(())
 }
 
-/// A fleet that knows the source as a dataset, and an empty repository for each side.
+/// The setup of one round: a fleet that has the source folder as a dataset, and an empty repository each for Fluvial
+/// and restic.
 struct Round<'a> {
     source: &'a Path,
     federation: Federation,
@@ -190,7 +191,8 @@ impl<'a> Round<'a> {
     }
 }
 
-/// Adds the time that the kernel needs to write what a run has left in memory.
+/// Syncs the file systems, and adds the time that this takes to `usage`, so that a run is timed until its data is on
+/// disk.
 fn until_on_disk(usage: Usage) -> Usage {
     let began = Instant::now();
     nix::unistd::sync();

@@ -38,12 +38,13 @@ impl Drop for Home {
     }
 }
 
-/// Only the time counts, because the work is done by the fleet's process and not by the command.
+/// Runs `command` and measures only its elapsed time. Its CPU time and memory would mislead, because the fleet's
+/// process does the work.
 fn time(command: Command) -> Result<Usage> {
     Ok(Usage { seconds: peers::measure(command)?.seconds, ..Usage::default() })
 }
 
-/// The first command on a machine, which also creates and starts the fleet.
+/// Benchmarks the first `fluvial sync` on a machine, which also has to create and start the local fleet.
 pub(super) fn first(run: &mut Run<'_>, workload: Workload) -> Result<()> {
     let folder = run.settings.folder()?;
     let paths = ["source", "target"].map(|name| folder.path().join(name));
@@ -71,7 +72,8 @@ pub(super) fn first(run: &mut Run<'_>, workload: Workload) -> Result<()> {
     results.print(run, None)
 }
 
-/// A sync of a folder to a far bucket that has all its files already. Each program has its own copy.
+/// Benchmarks a sync of a folder to a distant bucket that already has all its files. Each program has its own copy
+/// there.
 pub(super) fn idle(run: &mut Run<'_>, workload: Workload) -> Result<()> {
     let store = run.settings.store();
     let shape = run.settings.shape(FAR);

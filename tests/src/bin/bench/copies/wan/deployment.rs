@@ -39,7 +39,8 @@ impl<'a> Deployment<'a> {
         self.federation.urls[0].trim_start_matches("https://")
     }
 
-    /// Restarts the hub behind a line, which the agents that join later must cross. Only that line limits its relays.
+    /// Restarts the hub behind a simulated network link, which agents that join later must cross. Only that link limits
+    /// the bandwidth of the hub's relays.
     pub(super) fn put_hub_behind(&mut self, shape: Shape) -> Line {
         let line = Line::start(self.hub_address(), shape);
         self.hub = format!("https://{}", line.address());
@@ -52,7 +53,7 @@ impl<'a> Deployment<'a> {
         line
     }
 
-    /// A hub and the agent of [`CLUSTER`].
+    /// Starts a hub and the agent of [`CLUSTER`].
     pub(super) fn start(settings: &'a Settings) -> Result<Self> {
         let mut deployment = Self::without_agents(settings, "127.0.0.1");
         deployment.add_agent(Command::new(fluvial_bin()), CLUSTER, None, &[])?;
@@ -131,7 +132,7 @@ impl<'a> Deployment<'a> {
         self.fluvial(&["sync", DATASET, "--to", TARGET, "--path=/", "--follow", "--name", name], &[])
     }
 
-    /// Measures from `dataset create` to the verified copy.
+    /// Measures the first copy of `source`, from `dataset create` until the copy is verified.
     pub(super) fn first_copy(&self, source: &Place<'_>) -> Result<Usage> {
         let flags: &[&str] = if self.settings.wait { &["--wait"] } else { &[] };
         self.measure(|| self.create_dataset(source, flags).and_then(|()| self.sync()))

@@ -1,4 +1,5 @@
-//! The first sequential read of the files of a far bucket through a mount, against rclone mount and s3fs. Needs root.
+//! Benchmarks the first sequential read of a distant bucket's files through a mount, against rclone mount and s3fs.
+//! Needs root.
 
 use std::fs::{self, File};
 use std::io::Read as _;
@@ -27,7 +28,7 @@ pub(super) fn read(run: &mut Run<'_>, workload: Workload) -> Result<()> {
     let line = Line::start(&store.endpoint(), shape);
     let source = Place::Prefix(&store, &line, "tree");
     workload.write(&source)?;
-    // Some releases of s3fs see no directory without a marker.
+    // Some releases of s3fs see a directory only if it has a marker object, so create one.
     store.put_object(BUCKET, "tree/", b"");
     let mut files = Vec::new();
     for path in (0..workload.files).map(Workload::path) {
@@ -42,7 +43,8 @@ pub(super) fn read(run: &mut Run<'_>, workload: Workload) -> Result<()> {
         let directory = folder.path().join("mount");
         let read = || {
             store.take_requests();
-            // A program that reads many files lists them first, which spares the peers a request for each.
+            // List the directories first, as a program that reads many files would. That saves the other mount tools a
+            // request per file.
             if files.len() > 1 {
                 for entry in fs::read_dir(&directory)? {
                     fs::read_dir(entry?.path())?.for_each(drop);

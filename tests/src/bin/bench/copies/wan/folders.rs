@@ -13,7 +13,7 @@ use super::workload::{Place, Workload};
 use crate::common::measured::Usage;
 
 const FOLLOWER: &str = "follower";
-/// Changes in each round.
+/// How many file changes are timed in each round.
 const CHANGES: usize = 3;
 /// How long to keep measuring after a pass, so that the CPU time includes later work such as the hub's indexing of
 /// files.
@@ -61,7 +61,8 @@ pub(super) fn follow(run: &mut Run<'_>, workload: Workload) -> Result<()> {
     results.print(run, Some(0.5))
 }
 
-/// Changes a file several times under a follower. The time of each result is from the change until the copy has it.
+/// Changes a file several times while `sync --follow` runs. Each result's time runs from the change until the copy has
+/// it.
 fn changes(settings: &Settings, workload: Workload) -> Result<Vec<Usage>> {
     let folder = settings.folder()?;
     let [source, target] = ["source", "target"].map(|name| Place::Folder(folder.path().join(name)));

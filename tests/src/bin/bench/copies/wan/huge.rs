@@ -21,12 +21,12 @@ const CHANGES: u64 = 100;
 const KEYS_PER_PAGE: u64 = 1000;
 const PATIENCE: Duration = Duration::from_hours(1);
 
-/// The path below the prefix has 40 bytes.
+/// Returns the key of the generated object `number`. Its path below the prefix `tree/` is 40 bytes long.
 fn key(number: u64) -> String {
     format!("tree/images/d{:06}/sample-{number:014}.jpg", number / 10_000)
 }
 
-/// Two servers, each behind a line.
+/// The source and target S3 servers, each behind a simulated network link.
 struct Stores {
     old: MemoryS3,
     new: MemoryS3,
@@ -59,7 +59,7 @@ fn size_of(path: &Path) -> u64 {
     }
 }
 
-/// Runs `act`, and returns with its result the most that a directory has held meanwhile.
+/// Runs `act`, and returns its result and the largest size in bytes that `directory` had meanwhile.
 fn with_peak_size<T>(directory: &Path, act: impl FnOnce() -> T) -> (T, u64) {
     let has_ended = AtomicBool::new(false);
     std::thread::scope(|scope| {
@@ -77,7 +77,7 @@ fn with_peak_size<T>(directory: &Path, act: impl FnOnce() -> T) -> (T, u64) {
     })
 }
 
-/// A whole copy beside the peers', and then a cutover after a few changes.
+/// Benchmarks a full copy of a bucket against the peer programs, and then a cutover after a few changes.
 pub(super) fn copy_and_cut_over(run: &mut Run<'_>, files: usize) -> Result<()> {
     let stores = Stores::start(run, files);
     let [source, target] = stores.places();
@@ -117,8 +117,8 @@ pub(super) fn copy_and_cut_over(run: &mut Run<'_>, files: usize) -> Result<()> {
     results.print(run, None)
 }
 
-/// The time to the first copied byte, and the list requests that a kill halfway through the listing repeats. The copy is
-/// given up when the listing has ended.
+/// Measures the time to the first copied byte, and how many list requests are repeated after the agent is killed
+/// halfway through the listing. The copy is abandoned when the listing ends.
 pub(super) fn start_and_kill(run: &mut Run<'_>, files: usize) -> Result<()> {
     let stores = Stores::start(run, files);
     let [source, target] = stores.places();

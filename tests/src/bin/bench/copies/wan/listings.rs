@@ -1,5 +1,5 @@
-//! The cases whose time is spent listing: a bucket of generated objects, and a local copy in which one file is out of
-//! date.
+//! The benchmark cases whose time is spent on listing: a bucket of generated objects, and a local copy in which one
+//! file is out of date.
 
 use anyhow::{Result, ensure};
 use fluvial_tests::machines::line::{Line, Shape};
@@ -53,7 +53,7 @@ fn list(run: &mut Run<'_>, files: usize, key: fn(u64) -> String, has_peer: bool)
     results.print_rate(run, (files as f64, Unit::FilesPerSecond), (OBJECTS_PER_SECOND, DESIGN), Some(1.0))
 }
 
-/// Fluvial and rclone take turns updating the same local copy. Making that copy is not part of the result.
+/// Benchmarks updating an existing local copy, with Fluvial and rclone in turn. The initial copy is not timed.
 pub(super) fn local_again(run: &mut Run<'_>, workload: Workload) -> Result<()> {
     let folder = run.settings.folder()?;
     let [source, target] = ["source", "target"].map(|name| Place::Folder(folder.path().join(name)));

@@ -1,4 +1,5 @@
-//! rclone and juicefs sync, tuned for a long line. Neither syncs what it writes, and only `RcloneWithChecksums` verifies it.
+//! Runs the programs that Fluvial is compared with, rclone and juicefs sync, tuned for a high-latency link. Neither
+//! calls fsync, and only `RcloneWithChecksums` verifies what it writes.
 
 use std::process::Command;
 
@@ -15,7 +16,7 @@ use crate::common::programs;
 const RCLONE_FLAGS: &str = "--size-only --fast-list --use-server-modtime --s3-no-head --s3-no-check-bucket \
     --s3-upload-cutoff=16M --s3-chunk-size=8M --s3-upload-concurrency=8 --multi-thread-cutoff=16M \
     --multi-thread-streams=8";
-/// Without these, rclone compares the source's MD5 with the one in the answer to its upload.
+/// The flags that turn off rclone's checksums. Without them, it compares each file's MD5 with the upload's response.
 const RCLONE_WITHOUT_CHECKSUMS: [&str; 2] = ["--ignore-checksum", "--s3-disable-checksum"];
 
 #[derive(Debug, Clone, Copy)]

@@ -1,4 +1,4 @@
-//! Copies between the directories of two agents at the ends of a line.
+//! Benchmarks copies between the directories of two agents, across a simulated network link.
 
 use std::process::Command;
 
@@ -27,7 +27,7 @@ pub(super) fn copy(run: &mut Run<'_>, listener: Listener, shape: Shape, workload
     measure(run, listener, shape, workload, |ours, source| ours.first_copy(source))
 }
 
-/// Like [`copy`], and compares the hub's write latency during the copy with its latency before.
+/// Benchmarks a relayed copy as [`copy`] does, and also compares the hub's write latency before and during the copy.
 pub(super) fn copy_beside_writes(
     run: &mut Run<'_>,
     listener: Listener,
@@ -57,7 +57,7 @@ fn measure(
         let address = format!("127.0.0.1:{}", free_port());
         let mut ours = Deployment::without_agents(run.settings, "127.0.0.1");
         let line = if is_through_hub {
-            // The hub is halfway between the agents. The files cross its line once in each direction.
+            // The hub is halfway between the agents, so each agent's link to it has half the round-trip time.
             ours.put_hub_behind(Shape { round_trip: shape.round_trip / 2, ..shape })
         } else {
             Line::start(&address, shape)

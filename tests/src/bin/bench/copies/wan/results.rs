@@ -53,7 +53,7 @@ impl Results {
         self.samples.get(program).into_iter().flatten().map(value).collect()
     }
 
-    /// Prints seconds, requests, processor time and memory. `bar` is the target for the seconds.
+    /// Prints the case's elapsed time, requests, CPU time and memory. `bar` is the target ratio for the elapsed time.
     pub(super) fn print(&self, run: &mut Run<'_>, bar: Option<f64>) -> Result<()> {
         let seconds = |program: &str| median(&self.values(program, |(usage, _)| usage.seconds));
         let peers = self.samples.keys().copied().filter(|program| *program != OURS);
@@ -77,7 +77,8 @@ impl Results {
         print("-rss", Unit::Mib, None, |(usage, _)| usage.peak_mib)
     }
 
-    /// Prints Fluvial's `amount` per second beside a named limit.
+    /// Prints Fluvial's throughput (`amount` per second), compared with the rate `limit`, which is labelled
+    /// `peer_name`.
     pub(super) fn print_rate(
         &self,
         run: &mut Run<'_>,

@@ -62,7 +62,7 @@ pub(super) struct Run<'a> {
 }
 
 impl Run<'_> {
-    /// Prints one figure of Fluvial's beside its target.
+    /// Prints one measurement of Fluvial as the case `NAME-SUFFIX`, compared with the value `target` if there is one.
     pub(super) fn print(&mut self, suffix: &str, unit: Unit, ours: f64, target: Option<f64>, note: &str) -> Result<()> {
         let case = format!("{}-{suffix}", self.name);
         let peer = target.as_slice();

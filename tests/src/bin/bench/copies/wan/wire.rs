@@ -1,4 +1,4 @@
-//! The bytes that cross the line between two agents when `--through` relays a copy between buckets.
+//! Measures how many bytes cross the network between two agents when `--through` relays a copy between buckets.
 
 use std::process::Command;
 
@@ -15,7 +15,7 @@ use crate::common::figures::Unit;
 const READER: &str = "reader";
 const IN_THE_CLOUD: Shape = Shape::new(1, 10_000);
 
-/// Rows of a table of trips, with random times, places and fares.
+/// Generates about `size` bytes of CSV: a table of trips with random times, places and fares.
 fn csv(size: usize) -> Vec<u8> {
     let random = tree::bytes(1, size / 8);
     let row = |(number, random): (usize, &[u8])| {
@@ -39,14 +39,15 @@ fn csv(size: usize) -> Vec<u8> {
     random.chunks_exact(7).enumerate().flat_map(|numbered| row(numbered).into_bytes()).collect()
 }
 
-/// BF16 numbers that are about normally distributed, with a deviation of 0.02.
+/// Generates `size` bytes like model weights: BF16 numbers, roughly normally distributed with a standard deviation of
+/// 0.02.
 fn weights(size: usize) -> Vec<u8> {
     let random = tree::bytes(2, 4 * size);
     let sum = |bytes: &[u8]| bytes.chunks(2).map(|pair| f32::from(i16::from_le_bytes([pair[0], pair[1]]))).sum::<f32>();
     random.chunks_exact(8).flat_map(|bytes| (sum(bytes) / 1.9e6).to_le_bytes().into_iter().skip(2)).collect()
 }
 
-/// The random file with one per cent of its bytes changed, in four places.
+/// Returns the benchmark's file of random bytes, with one per cent of them changed in four places.
 fn edited(size: usize) -> Vec<u8> {
     let mut bytes = tree::bytes(3, size);
     for (number, quarter) in bytes.chunks_exact_mut(size / 4).enumerate() {
@@ -55,7 +56,8 @@ fn edited(size: usize) -> Vec<u8> {
     bytes
 }
 
-/// Syncs one file of about `size` bytes at a time. Random bytes stand for JPEG images.
+/// Measures the bytes sent for each kind of file, by syncing one of about `size` bytes. Random bytes stand in for JPEG
+/// images.
 pub(super) fn bytes_by_kind(run: &mut Run<'_>, size: usize) -> Result<()> {
     let old = run.settings.store();
     let new = run.settings.store();

@@ -87,7 +87,7 @@ impl Place<'_> {
     }
 }
 
-/// Files of one size, 100 to a directory.
+/// A benchmark's file tree: a number of files of the same size, 100 in each directory.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Workload {
     pub(super) files: usize,

@@ -14,7 +14,7 @@ use crate::common::figures::{Case, Unit, milliseconds, percentile};
 use crate::hubs::load::fresh_name;
 use crate::hubs::side::{Api, Side};
 
-/// The pause between two writes, which leaves the processors to the copy.
+/// The pause between two writes to the hub, so that they take little CPU time from the copy.
 const PAUSE: Duration = Duration::from_millis(20);
 /// How long the idle hub is measured.
 const IDLE: Duration = Duration::from_secs(10);
