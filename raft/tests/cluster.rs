@@ -28,7 +28,7 @@ async fn a_restart_keeps_everything() {
     assert_eq!(all(&node.store, Consistency::Stale).await, before);
     assert_eq!(all(&node.store, Consistency::Linearizable).await, before);
     assert_eq!(node.store.revision(), Revision(first.0 + 50));
-    // The history is there too.
+    // The history has survived too, so a watch from an earlier revision receives all 50 events.
     let mut watch = node.store.watch("b/", first).await.unwrap();
     assert_eq!(watch.next().await.unwrap().len(), 50);
     assert_eq!(commit(&node.store, put("a", "3")).await.unwrap(), Revision(first.0 + 51));
@@ -90,7 +90,8 @@ async fn a_stopped_leader_loses_no_acknowledged_write() {
     }
 }
 
-/// The follower still gets the leader's heartbeats.
+/// Two of four nodes stop. The remaining follower still receives the leader's heartbeats, but without a majority
+/// neither node may report a confirmed leader.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_leader_in_a_minority_is_confirmed_neither_to_itself_nor_to_its_follower() {
     let dir = tempfile::tempdir().unwrap();
@@ -405,7 +406,7 @@ async fn a_leader_that_nobody_can_connect_to_steps_down() {
     for id in 1..=3 {
         nodes.push(Node::new(id, dir.path(), steady).await);
     }
-    // The others know the first node by an address at which nothing answers. Its own calls reach them.
+    // The other nodes know node 1 by an address at which nothing answers, while node 1 can still call them.
     let silent = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address =
         |node: &Node| if node.id == 1 { silent.local_addr().unwrap().to_string() } else { node.config.address.clone() };

@@ -1,4 +1,4 @@
-//! The contract suite on one node, on a leader, and on followers that forward.
+//! Runs the store contract tests on a single node, on a leader, and on followers that forward requests to it.
 
 use crate::common::{cluster, leader_of, steady};
 

@@ -40,7 +40,7 @@ async fn all(store: &RaftStore) -> Vec<String> {
     all
 }
 
-/// Knuth's generator, as in the system tests.
+/// Knuth's linear congruential random number generator, which the system tests use too.
 struct Random(u64);
 
 impl Random {
@@ -116,7 +116,7 @@ async fn corruption_is_detected_or_harmless() {
         commit(&store, put(format!("key/{number}"), format!("after the snapshot {number}"))).await.unwrap();
     }
     let expected = all(&store).await;
-    // One image of an idle node that was killed, and one after a clean shutdown.
+    // Save two copies of the data directory: one as a kill of the idle node leaves it, and one after a clean shutdown.
     let images = [dir.path().join("killed"), dir.path().join("stopped")];
     copy(&nodes[0].config.data_dir, &images[0]);
     drop(store);

@@ -1,4 +1,5 @@
-//! A seeded node becomes leader, continues from its revision and can be joined by others.
+//! Tests that a node whose store is seeded with existing data becomes leader, continues from the seeded revision, and
+//! can be joined by others.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -69,7 +70,7 @@ async fn a_seeded_node_leads_and_replicates_its_data_to_new_members() {
     .await;
     assert!(other.store.members().iter().all(|member| member.role == Role::Voter));
 
-    // Both are ordinary nodes from now on.
+    // After a restart, the seeded node and the new member both behave as ordinary nodes.
     let first = node.stop().await;
     let second = other.stop().await;
     let node = Node::restart(first).await;

@@ -15,7 +15,7 @@ fn work(kind: &str, spec: &Value, mount: &Value) -> EngineWork {
     EngineWork { engine, settings, runtime: "set".into(), mounts: EngineMount::of(&dataset), ..EngineWork::default() }
 }
 
-/// Renders for a node of a cluster whose workers are `first` and `second`.
+/// Renders the engine's plan for the node `name`, in a cluster whose workers are `first` and `second`.
 fn render(work: &EngineWork, name: &str, template: Option<&Template>) -> Result<Plan, String> {
     let topology = &Topology { workers: vec!["first".into(), "second".into()], ..Topology::default() };
     let secrets = &BTreeMap::from([("team/keys/id".to_owned(), "hidden".to_owned())]);

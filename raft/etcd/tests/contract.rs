@@ -9,7 +9,8 @@ use fluvial_tests::servers::etcd::{Etcd, USER};
 
 use crate::common::{config, led_by, open, settings};
 
-/// The suite counts revisions, so the hub's lease writes must finish first.
+/// Runs the store contract tests. They count revisions, so this first waits until the hub has finished its election
+/// writes.
 async fn keeps_the_contract(store: EtcdStore) {
     led_by(&store, 1).await;
     contract::run(&store).await;

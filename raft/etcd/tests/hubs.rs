@@ -145,7 +145,7 @@ async fn a_write_is_not_sent_on_a_connection_that_etcd_never_answered() {
     let store = EtcdStore::open(config).await.unwrap();
     led_by(&store, 1).await;
     pause(&etcd).await;
-    // The failed read ends the connection that etcd had answered on.
+    // This read fails, which closes the connection to etcd. The next write is therefore certainly not sent.
     store.barrier().await.unwrap_err();
     let refused = store.txn(Txn::create("unsent", b"1".to_vec())).await;
     assert!(matches!(refused, Err(StoreError::Unavailable { .. })), "{refused:?}");
@@ -194,7 +194,8 @@ async fn an_old_member_is_refused_by_name_and_a_newer_one_is_used() {
     let text = fluvial_base::causes::chain(&error).to_string();
     assert!(text.contains(&format!("{address} runs etcd {version}")) && text.contains("3.5.13"), "{text}");
     assert_eq!(etcd.ctl(&["get", "--prefix", "/fluvial/"]).unwrap().trim(), "");
-    // Hub 1 tries the second endpoint first.
+    // Add a current member as the first endpoint. Hub 1 tries the second, outdated one first, and must still open the
+    // store.
     config.settings.endpoints.insert(0, etcd.endpoints().remove(0));
     EtcdStore::open(config).await.unwrap().shutdown().await;
 }
@@ -388,7 +389,7 @@ async fn oversized_writes_are_refused_with_a_definite_error() {
     let ops = (0..200).map(|number| Op::Put { key: format!("/many/{number}"), value: vec![] }).collect();
     let refused = store.txn(Txn { ops, ..Txn::default() }).await;
     assert!(matches!(refused, Err(StoreError::TooLarge { limit: 128, .. })), "{refused:?}");
-    // Pages of large values are read in several answers.
+    // Write 20 MiB of values, so that etcd has to return one page of the listing in several responses.
     for number in 0..20 {
         store.txn(Txn::create(format!("/large/{number}"), vec![7; 1 << 20])).await.unwrap();
     }

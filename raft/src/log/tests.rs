@@ -114,12 +114,12 @@ async fn a_flipped_byte_in_the_vote_is_refused() {
     assert!(matches!(open(&path), Err(LogError::DamagedMeta { name: "vote" })));
 }
 
-/// The log's files as a kill at this moment would leave them.
+/// Returns the contents of the log's files by extension, as a kill at this moment would leave them on disk.
 fn image(path: &Path) -> Vec<(&'static str, Vec<u8>)> {
     ["db", "db-wal", "mark"].map(|end| (end, std::fs::read(path.with_extension(end)).unwrap())).into()
 }
 
-/// Opens a log of these files.
+/// Writes `files` to a temporary directory, opens them as a log, and returns its entries.
 fn opened(files: &[(&str, Vec<u8>)]) -> Result<Vec<Entry>, LogError> {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("log.db");

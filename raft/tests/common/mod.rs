@@ -20,7 +20,7 @@ use tonic::transport::{Channel, Endpoint, Server};
 /// The timeout for any condition. A loaded two-core machine needs a few seconds at most.
 pub const LIMIT: Duration = Duration::from_secs(60);
 
-/// Plain TCP, for tests only.
+/// A transport over plain TCP without TLS, for tests only.
 pub struct Plain;
 
 #[dyn_async]
@@ -65,7 +65,7 @@ impl Node {
                 .initial_stream_window_size(4 << 20)
                 .initial_connection_window_size(8 << 20)
                 .add_routes(service.into_routes())
-                // Without it small answers wait for the other side's delayed acknowledgement: 40 ms.
+                // Set `TCP_NODELAY`. Otherwise small responses wait 40 ms for the other side's delayed acknowledgement.
                 .serve_with_incoming(TcpIncoming::from(listener).with_nodelay(Some(true)));
             // Connections are cut, not drained: a crash does not drain either.
             tokio::select! {

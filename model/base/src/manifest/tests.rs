@@ -38,7 +38,7 @@ fn build(tree: &Tree, blocks: &mut Blocks) -> Built {
     builder.finish().unwrap()
 }
 
-/// The tree with every parent directory spelled out.
+/// Returns `tree` with an explicit entry for every parent directory.
 fn spelled_out(tree: &Tree) -> Tree {
     let mut full = tree.clone();
     for path in tree.keys() {
@@ -95,7 +95,7 @@ fn any_entry() -> impl Strategy<Value = Entry> {
     ]
 }
 
-/// A tree without anything below a file.
+/// Generates valid trees, in which no entry has a file as its parent.
 fn any_tree() -> impl Strategy<Value = Tree> {
     proptest::collection::btree_map("[a-d !\n\u{e9}-]{1,2}(/[a-c.]{2,3}x){0,3}", any_entry(), 0..60).prop_map(|raw| {
         let mut tree = Tree::new();
@@ -116,7 +116,7 @@ fn any_tree() -> impl Strategy<Value = Tree> {
     })
 }
 
-/// Patches `base` into `after`. Also returns how many blocks were read and written.
+/// Patches the manifest `base` from the tree `before` to `after`. Returns it and how many blocks were read and written.
 fn patched(base: Root, before: &Tree, after: &Tree, blocks: &mut Blocks) -> (Built, usize) {
     let edits: Vec<Edit> = naive_diff(before, after)
         .into_iter()
@@ -140,7 +140,8 @@ fn patched(base: Root, before: &Tree, after: &Tree, blocks: &mut Blocks) -> (Bui
 
 #[test]
 fn a_patch_moves_the_boundaries_of_pages_and_indexes_as_a_build_does() {
-    // Nearly every name ends a page, so that a thousand give several indexes. The links fill pages up to their size limit.
+    // Use mostly names that end a manifest page, so that about a thousand entries need several index nodes. The long
+    // symlinks make other pages end at the size limit instead.
     let names = (0..600_000).map(|n| (n, n.to_string())).filter(|(n, name)| n % 4000 == 0 || is_boundary(name, 0));
     let links = (0..120).map(|n| (path(&format!("3-{n}")), Entry::Symlink { target: "x".repeat(4000) }));
     let all: Vec<_> =
@@ -353,7 +354,8 @@ fn a_missing_block_and_a_cycle_are_errors() {
     let mut blocks = Blocks::new();
     let root = build(&large_directory(10), &mut blocks).root;
     assert_eq!(walk(root, |_: &BlockHash| None).next(), Some(Err(ReadError::Missing { block: root.block() })));
-    // A block store that returns the same directory for every hash.
+    // Simulate a cycle with a block store that returns the same directory for every hash. The walk must end with an
+    // error.
     let page = blocks[&root.block()].clone();
     let last = walk(root, |_: &BlockHash| Some(page.clone())).last();
     assert!(matches!(last, Some(Err(ReadError::Path(PathError::TooDeep { .. })))), "{last:?}");

@@ -31,7 +31,7 @@ fn reference(kind: &str, name: &str) -> RoleRef {
     RoleRef { api_group: RBAC_GROUP.into(), kind: kind.into(), name: name.into() }
 }
 
-/// `verb resource[/subresource] [namespace[/name]]` in the group of datasets.
+/// Parses `verb resource[/subresource] [namespace[/name]]` into an action in the API group of datasets.
 fn action(text: &str) -> Action<'_> {
     let mut words = text.split(' ');
     let verb = words.next().unwrap();
@@ -81,15 +81,16 @@ fn binding_applies_only_to_its_subjects_and_namespace() {
         ("", subject("Group", "team"), reference("ClusterRole", "view"), "watch datasets b", [false, true, false]),
         ("", subject("Group", AUTHENTICATED), reference("ClusterRole", "view"), "get datasets b/d", [true; 3]),
         ("", subject("ServiceAccount", "ann"), reference("ClusterRole", "view"), "get datasets b/d", [false; 3]),
-        // The ClusterRole and the Role of one name are two roles.
+        // A ClusterRole and a Role with the same name are different roles.
         ("a", subject("User", "ann"), reference("ClusterRole", "view"), "delete datasets a/d", [false; 3]),
         ("a", subject("User", "ann"), reference("Role", "view"), "delete datasets a/d", [true, false, false]),
         ("a", subject("User", "ann"), reference("Role", "view"), "list datasets a", [false; 3]),
-        // A Role in another namespace, a Role in a ClusterRoleBinding, and a missing role.
+        // These bindings grant nothing: to a Role of another namespace, to a Role from a ClusterRoleBinding, and to a
+        // missing role.
         ("b", subject("User", "ann"), reference("Role", "view"), "delete datasets b/d", [false; 3]),
         ("", subject("User", "ann"), reference("Role", "view"), "list datasets a", [false; 3]),
         ("a", subject("User", "ann"), reference("ClusterRole", "gone"), "list datasets a", [false; 3]),
-        // One subresource of one named object.
+        // The Role `one` allows only one subresource of one named object.
         ("a", subject("User", "ann"), reference("Role", "one"), "update datasets/status a/d", [true, false, false]),
         ("a", subject("User", "ann"), reference("Role", "one"), "update datasets/status a/e", [false; 3]),
         ("a", subject("User", "ann"), reference("Role", "one"), "get datasets a/d", [false; 3]),

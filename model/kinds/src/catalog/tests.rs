@@ -1,4 +1,4 @@
-//! The declarations agree with the kinds, and a write changes few rows.
+//! Tests that the declared SQL tables agree with the API kinds, and that a write changes few rows.
 
 use serde_json::{Value, json};
 
@@ -9,7 +9,7 @@ use crate::resource::Scope;
 
 #[test]
 fn every_table_refers_to_existing_kinds_and_columns() {
-    // The audit log and the hubs have no kind.
+    // Skip the tables `audit` and `hub_snapshots`, whose rows do not come from any API kind.
     for table in TABLES.iter().filter(|table| !["audit", "hub_snapshots"].contains(&table.name)) {
         let has = |name: &str| table.columns.iter().any(|column| column.name == name);
         for rows in table.rows {
@@ -65,7 +65,7 @@ fn rows_hold_no_credentials() {
     assert!(shown.contains("host/data") && shown.contains("vision") && !shown.contains("hunter2"), "{shown}");
 }
 
-/// A value that has every field of a schema. Texts and numbers differ from field to field.
+/// Returns a sample value with every field of `schema`. Its strings and numbers differ from field to field.
 fn sample(schema: &Value, name: &str) -> Value {
     if schema["x-kubernetes-int-or-string"] == true {
         return json!(name.len());
@@ -90,7 +90,8 @@ fn sample(schema: &Value, name: &str) -> Value {
     }
 }
 
-/// Hubs compute their stored rows again only when the version or a column's name or type changes.
+/// Hubs rebuild their SQL rows only when `PROJECTION.version` or a column's name or type changes. So any other change
+/// to how a column is computed must raise that version.
 #[test]
 fn a_change_to_the_value_of_a_column_raises_the_version() {
     let mut all = Vec::new();
@@ -98,7 +99,7 @@ fn a_change_to_the_value_of_a_column_raises_the_version() {
         let object = sample((kind.schema)().as_value(), "");
         all.extend(rows(&kind.info.key("n", "x"), object.to_string().as_bytes()));
     }
-    // The rows of the other stored tables do not come from objects.
+    // Every stored table must get a row from the samples, except these four, whose rows do not come from objects.
     let tables = TABLES
         .iter()
         .filter(|table| table.stored && !["audit", "hub_snapshots", "usage", "readers"].contains(&table.name));

@@ -1,4 +1,4 @@
-//! What objects need, and what grants allow.
+//! Tests which access each kind of object needs, and which access an AccessGrant allows.
 
 use serde_json::{Value, json};
 

@@ -1,4 +1,4 @@
-//! Tests of what is described, and of what an adoption makes of it.
+//! Tests what a copy's description records about its dataset, and how adopting the copy rebuilds the dataset from it.
 
 use jiff::SignedDuration;
 use serde_json::json;
@@ -20,7 +20,8 @@ fn storage(name: &str) -> Storage {
     Storage::new("", name, spec)
 }
 
-/// A dataset with the versions 1 (tagged `v1`) to `last`, and its mirror in a Storage, which has the first and the last.
+/// Returns a dataset with versions 1 to `last`, and its mirror in a Storage. Version 1 is tagged `v1`, and the mirror
+/// keeps the first and the last version.
 fn lost(name: &str, last: u64) -> (Dataset, DatasetCopy) {
     let secret = json!([{ "name": "secret_access_key", "valueFrom": { "secretKeyRef": { "name": "hunter2" } } }]);
     let options = json!({ "region": "north", "credentials": "agent", "endpoint": "https://ann:hunter2@host" });

@@ -1,4 +1,4 @@
-//! Rules over time: outages, flapping, a hub that is cut off, and operations that fail.
+//! Tests CopyRules over simulated time: outages, flapping, a disconnected hub, and failing operations.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,8 @@ use crate::resource::Resource as _;
 use crate::routing::availability::{self};
 use crate::uri::Uri;
 
-/// A dataset under one rule, and four Storages in four clouds, the first the cheapest.
+/// The simulated state: a dataset under one CopyRule, and four Storages in four clouds. The first Storage is the
+/// cheapest.
 struct World {
     dataset: Dataset,
     rule: CopyRule,
@@ -114,7 +115,7 @@ impl World {
         begun
     }
 
-    /// Ends the running operations with this failure, or as agents would.
+    /// Ends all running operations: they fail with the reason `failure`, or succeed if it is `None`.
     fn finish(&mut self, failure: Option<&str>) {
         self.now += SignedDuration::from_millis(1);
         let now = self.now;
@@ -153,7 +154,7 @@ impl World {
         }
     }
 
-    /// Lets all operations succeed until none begins, and checks that the status is then at rest.
+    /// Lets operations succeed until no new one begins, and asserts that the status then stays unchanged.
     fn settle(&mut self) -> Vec<String> {
         let mut all = Vec::new();
         while let begun = self.step()
@@ -643,7 +644,8 @@ fn rules_share_the_copy_in_a_storage_and_the_older_one_decides_its_path() {
     }
 }
 
-/// A dataset without a rule that has copies in the Storages `one`, which is being drained, and `two`.
+/// Returns a test world whose dataset has no CopyRule, but has copies in the Storages `one` and `two`. `one` is being
+/// drained.
 fn draining() -> World {
     let mut world = World::protected();
     world.is_rule_deleted = true;

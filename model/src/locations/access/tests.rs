@@ -1,4 +1,4 @@
-//! Which options and which identity each end of a command gets.
+//! Tests which options and which cloud identity the source and the target of a command get.
 
 use fluvial_base::command_environment;
 
@@ -15,14 +15,15 @@ fn request(options: &str, variables: &str) -> LocationRequest {
     LocationRequest { options: map(options), environment: SecretValues(map(variables)), ..LocationRequest::default() }
 }
 
-/// `schemes` has the scheme of the source, and perhaps that of the target.
+/// Resolves the options of a command's source and target. `schemes` has the source's URI scheme, optionally followed by
+/// a space and the target's.
 fn resolve(schemes: &str, options: &str, variables: &str, is_own_fleet: bool) -> Result<Vec<End>, String> {
     let uri = |scheme| Uri::parse(&format!("{scheme}://{}data", if scheme == "file" { "/" } else { "" })).unwrap();
     let uris: Vec<_> = [Side::Source, Side::Target].into_iter().zip(schemes.split_whitespace().map(uri)).collect();
     ends(&request(options, variables), &uris, is_own_fleet)
 }
 
-/// The plain options that are stored, and the names of the secret ones in brackets.
+/// Formats the options that would be stored for `end`: plain ones as `NAME=VALUE`, and secret ones as `[NAME]`.
 fn stored(mut end: End) -> String {
     end.settle(BTreeMap::new());
     end.options.remove(command_environment::DIGEST_OPTION);

@@ -452,7 +452,8 @@ fn damage_fails_backups_and_stops_retention_until_as_thorough_a_check_passes() {
     let mut world = world("s3://bucket/r", "");
     world.repository.metadata.generation = 1;
     world.repository.spec.retention = Some(crate::kinds::Retention { keep_last: Some(1), ..Default::default() });
-    // Runs a check, or with `None` fails to. Returns how a backup then ends, and whether it applies the retention.
+    // Runs a repository check that finds `problems`, or that fails if they are `None`. Returns how a later backup ends,
+    // and whether that backup applies the retention policy.
     let mut check = |request: &str, problems: Option<&[&str]>| {
         world.repository.metadata.annotations.insert(CHECK_REQUESTED.into(), request.into());
         while let Some((cluster, work)) = world.maintenance_plan(None, None).assignment {

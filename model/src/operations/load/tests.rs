@@ -41,7 +41,7 @@ fn world() -> World {
     }
 }
 
-/// Creates a fixture where a local variable shadows `world`.
+/// Calls `world()`, for tests in which a local variable named `world` shadows that function.
 fn world_again() -> World {
     world()
 }

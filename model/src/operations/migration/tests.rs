@@ -629,7 +629,7 @@ fn move_keeps_a_home_that_holds_a_source() {
 // Promise: migrations/old-copies
 #[test]
 fn a_move_keeps_a_synced_copy_and_one_that_had_far_more_files() {
-    // The new copy has two files.
+    // Each case gives the old copy's number of files, and its expected state after a move whose new copy has two files.
     for (mirror, files, max_delete, expected) in [
         (false, 2, None, CopyState::Removing),
         (true, 2, None, CopyState::Ready),

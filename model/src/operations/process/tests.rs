@@ -64,7 +64,7 @@ impl Fixture {
         }
     }
 
-    /// Phase, reason and message after the next step.
+    /// Reconciles once, and returns the operation's phase, reason and message.
     fn step(&mut self) -> (OperationPhase, String, String) {
         let ranked = ["pods", "machine"].map(|name| Candidate {
             cluster: name.to_owned(),
@@ -376,7 +376,7 @@ fn a_failed_read_fails_the_job_even_if_its_mount_has_not_reported_it_yet() {
 }
 
 impl Fixture {
-    /// A job over the writable dataset `other/d`.
+    /// Returns a fixture whose job uses the writable dataset `d` of another namespace, `other`.
     fn over_shared_dataset(spec: serde_json::Value) -> Self {
         let mut played = Self::new(spec);
         played.operation.spec.dataset.namespace = Some("other".to_owned());

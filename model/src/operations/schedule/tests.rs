@@ -13,7 +13,7 @@ struct Fixture {
     repetition: Repetition,
     created: Timestamp,
     status: OperationStatus,
-    /// In time order, because all names have the same length.
+    /// The status of each run, by name. The names contain the time and have equal lengths, so the map is in time order.
     runs: BTreeMap<String, OperationStatus>,
     cancel: bool,
 }

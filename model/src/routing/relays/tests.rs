@@ -10,7 +10,7 @@ use crate::meta::ObjectMeta;
 
 const SERVICE: &str = "fluvial-member.fluvial-system.svc:7462";
 
-/// The clusters `a` and `b` with these addresses.
+/// Returns the clusters `a` and `b`, whose agents have the given `addresses`.
 fn fleet(addresses: [&str; 2], hub_relay: Option<&HubRelay>) -> BTreeMap<String, Cluster> {
     let cluster = |(name, address): (&str, &str)| {
         let mut cluster = Cluster::new("", name, ClusterSpec::default());
@@ -74,7 +74,7 @@ fn files_pass_only_through_hubs_in_a_granted_place() {
     let in_europe = json!({ "clusterSelector": { "matchLabels": { "region": "eu" } } });
     let expression = json!({ "key": "region", "operator": "NotIn", "values": ["us"] });
     let outside_us = json!({ "clusterSelector": { "matchExpressions": [expression] } });
-    // The hubs' region is unknown, eu, or us.
+    // For each grant: whether files may pass through the hubs when the hubs' region is unknown, `eu` and `us`.
     for (mut grant, expected) in [
         (json!({ "clusters": ["*"] }), [true, true, true]),
         (by_name, [true, true, false]),

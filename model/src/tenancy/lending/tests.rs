@@ -1,4 +1,4 @@
-//! Which endpoints an agent opens with its identity, after the hub has decided.
+//! Tests which endpoints the hub allows an agent to open with the agent's own cloud identity.
 
 use serde_json::{Value, from_value, json};
 
@@ -24,7 +24,8 @@ fn storage() -> Storage {
     )
 }
 
-/// Namespace `team` may read `s3://data/team` on cluster `a`, and the Storage is on `b`.
+/// Returns grants that let namespace `team` read `s3://data/team` with cluster `a`'s identity. The Storage is on
+/// cluster `b`.
 fn lent() -> Loans {
     let location = json!({ "uri": "s3://data/team", "options": { "endpoint": SERVER } });
     let spec = json!({ "clusters": ["a"], "namespaces": ["team"], "locations": [location] });
@@ -143,7 +144,7 @@ fn every_way_of_lending_keeps_users_programs_away_until_a_grant_names_their_name
     assert_eq!([refusing(&loans, "team"), refusing(&loans, "other")], ["b", "ab"]);
     let in_one_process = Loans { local: ["a", "c"].map(str::to_owned).into(), ..loans.clone() };
     assert_eq!(refusing(&in_one_process, "other"), "abc");
-    // A repository that any agent may open.
+    // Make the repository belong to no particular cluster, so that any agent may open it.
     loans.lenders[0].cluster.clear();
     assert_eq!(refusing(&loans, "other"), "abc");
 }

@@ -14,7 +14,7 @@ use fluvial_tests::wait::wait_for_async;
 /// The timeout for any condition. A loaded two-core machine needs a few seconds at most.
 pub const LIMIT: Duration = Duration::from_secs(60);
 
-/// How a hub reaches this etcd.
+/// Returns the connection settings with which a hub reaches this etcd.
 pub fn settings(etcd: &Etcd) -> Settings {
     let endpoints = etcd.endpoints();
     let tls = endpoints[0].starts_with("https");

@@ -1,4 +1,4 @@
-//! Every kind's conditions, judged as kstatus judges them.
+//! Tests every kind's status conditions against the rules of kstatus, the Kubernetes library that judges readiness.
 
 use super::*;
 use crate::kinds::{KINDS, OPERATIONS};
@@ -95,7 +95,7 @@ fn check(kind: &Kind, server: Server) {
 
 #[test]
 fn every_kind_with_a_status_is_judged_by_kstatus_as_its_controller_judges_it() {
-    // A Namespace's status is Kubernetes' own.
+    // Skip the core group's Namespace, whose status has Kubernetes' own format.
     for kind in
         KINDS.iter().filter(|kind| (kind.info.status && !kind.info.group.is_empty()) || applies_to(kind.info.kind))
     {

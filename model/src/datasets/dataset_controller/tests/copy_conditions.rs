@@ -1,4 +1,5 @@
-//! The conditions that report a copy which could not be removed or described.
+//! Tests the status conditions that report a copy which could not be removed, or whose description could not be
+//! written.
 
 use super::*;
 use crate::copies::overlaps;
@@ -6,7 +7,7 @@ use crate::protocol::features;
 use crate::protocol::report::ClaimReport;
 use crate::uri::Uri;
 
-/// A dataset with one copy, at `s3://store/d`.
+/// Returns a test world whose dataset has one copy in the given `state`, at `s3://store/d`.
 fn with_copy(state: CopyState) -> World {
     let mut world = World::new("s3://bucket/x", &["a"]);
     world.scanned();
@@ -39,7 +40,8 @@ fn a_replaced_copy_that_has_become_a_source_stays_and_is_listed() {
     assert!(message.contains("s3://store/d overlaps the source of dataset heir"), "{message}");
 }
 
-/// Reconciles, answers the write of a description that this assigns, and reconciles again.
+/// Reconciles, reports the outcome `problem` for the assignment that writes the copy's description, and reconciles
+/// again.
 fn describe(world: &mut World, problem: Option<Problem>) {
     let next = world.plan();
     let is_description = |work: &Work| matches!(work, Work::Claim(claim) if claim.describe.is_some());

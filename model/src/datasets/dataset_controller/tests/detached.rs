@@ -4,7 +4,8 @@ use super::*;
 use crate::registration::{CLUSTER_LABEL, DatasetRegistration, ORIGIN};
 use crate::routing::route;
 
-/// A dataset that cluster `a` has registered, scanned and deregistered. It is placed in `b`, and a scan is due.
+/// Returns a test world whose dataset was registered, scanned and then deregistered by cluster `a`. The dataset is
+/// placed in cluster `b`, and a scan is due.
 fn detached(mount: serde_json::Value) -> World {
     let mut world = World::new("s3://unused", &["a", "b"]);
     world.dataset.spec.mounts = vec![serde_json::from_value(mount).unwrap()];

@@ -4,7 +4,8 @@ use jiff::SignedDuration;
 
 use super::*;
 
-/// The prefixes of the scan that is assigned at `second`.
+/// Reconciles at the time `second`. Returns the prefixes of the assigned scan (empty for a full scan), or `None` if no
+/// scan is assigned.
 fn scan_at(world: &mut World, second: i64) -> Option<Vec<String>> {
     world.now = Timestamp::from_second(second).unwrap();
     world.plan().assignments.into_iter().find_map(|(_, work)| match work.0 {

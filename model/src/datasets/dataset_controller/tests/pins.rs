@@ -7,7 +7,7 @@ use crate::kinds::dataset::history::Cause;
 use crate::protocol::desired::CacheWork;
 
 impl World {
-    /// Cluster `a` has a dataset whose first version has the tag `best`.
+    /// Returns a test world with the cluster `a` and a dataset whose first version has the tag `best`.
     fn tagged() -> Self {
         let mut world = Self::new("s3://bucket/data", &["a"]);
         world.dataset.status = Some(DatasetStatus { observed_generation: 1, ..DatasetStatus::default() });
@@ -15,7 +15,8 @@ impl World {
         world
     }
 
-    /// The sources get another version, and the tag moves to it.
+    /// Adds a version whose root hash is `digit` repeated, as if the source had changed, and moves the tag `best` to
+    /// it.
     pub(super) fn move_on(&mut self, digit: &str) {
         let manifest =
             Version { root: digit.repeat(64), totals: Totals { files: 1, directories: 0, bytes: 1 }, digested: false };
@@ -36,7 +37,8 @@ impl World {
         self.plan().mounts[reference].clone()
     }
 
-    /// Stores the statuses, and returns the cache assignment.
+    /// Reconciles once, stores the new statuses of the dataset and its mounts, and returns the cache assignment, if
+    /// any.
     fn settle_cache(&mut self) -> Option<CacheWork> {
         let mut next = self.plan();
         self.dataset.status = Some(next.status);

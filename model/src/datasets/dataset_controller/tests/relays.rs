@@ -7,7 +7,8 @@ use crate::protocol::report::{ClaimedVersions, Reach, ServeReport};
 use crate::tenancy::residency::tests::grants;
 
 impl World {
-    /// The first of these Kubernetes clusters, which all listen, has scanned the dataset. The second has it placed.
+    /// Returns a test world of Kubernetes `clusters` whose agents all accept connections. The first cluster has scanned
+    /// the dataset, and the dataset is placed in the second.
     fn apart(uri: &str, clusters: &[&str]) -> Self {
         let mut world = Self::new(uri, clusters);
         for name in clusters {
@@ -148,7 +149,8 @@ fn a_cluster_that_reads_a_copy_writes_only_to_a_bucket_that_it_reaches() {
     world.report_reach(&probe, Reach::Reached);
     assert_eq!(world.cache_in("b").unwrap(), writable);
 
-    // In b, the name of a Service would lead to another server.
+    // A Kubernetes Service name would resolve to a different server in cluster `b`, so `b` may not write to this
+    // source.
     world.dataset.spec.mounts[0].options.insert("endpoint".into(), "http://minio.data.svc:9000".into());
     assert_eq!(world.cache_in("b").unwrap().write_targets, []);
 }
@@ -201,7 +203,8 @@ fn a_relay_needs_the_grants_of_both_clusters_and_of_the_folder() {
 }
 
 impl World {
-    /// Stores the next status, and has `b` report its assignment as complete, with no pod on the versions in `unused`.
+    /// Reconciles, and lets cluster `b` report its cache assignment as complete, with no pod using the versions in
+    /// `unused`.
     fn settle_in_b(&mut self, unused: &ClaimedVersions) -> Option<CacheWork> {
         for _ in 0..3 {
             let work = self.cache_in("b");
@@ -288,7 +291,7 @@ fn the_last_cache_keeps_a_version_for_as_long_as_it_has_a_tag() {
     world.move_on("2");
     world.tag(1);
     world.placements.clear();
-    // An agent that has just restarted reports nothing of what its nodes have.
+    // Send an empty report, like an agent that has just restarted and does not know yet what its nodes have cached.
     world.add_report("b", "cache", Report::Cache(CacheReport::default()));
 
     let kept = world.settle_in_b(&no_pods()).unwrap();

@@ -1,4 +1,4 @@
-//! Several targets: their order, their shared limit, and failures.
+//! Tests migrations with several targets: the order of the targets, their shared limit, and failures.
 
 use serde_json::json;
 
@@ -6,7 +6,7 @@ use super::prices::clouds;
 use super::*;
 use crate::kinds::Operation as _;
 
-/// Plays the planner for a migration from AWS to `st` and `twin` in GCP, and to `near` in AWS.
+/// Simulates the planner for a migration from AWS to three Storages: `st` and `twin` in GCP, and `near` in AWS.
 struct Run {
     world: World,
     parts: Vec<DataMigrate>,
@@ -23,7 +23,7 @@ impl Run {
         Self { world, parts: Vec::new() }
     }
 
-    /// Returns the targets of the parts that it has created.
+    /// Reconciles once, and returns the targets of the per-target migrations that this created, joined with spaces.
     fn step(&mut self) -> String {
         let (next, changes) = crate::operations::migration::fan_out::step(
             &self.world.inputs(None, None),

@@ -1,4 +1,4 @@
-//! Operations of several passes, with agents that know them.
+//! Tests of migrations that copy in several passes, with agents that support passes.
 
 mod accounts;
 mod buckets;
@@ -16,7 +16,7 @@ use crate::protocol::report::{Inventory, PassResult};
 use crate::reason::Reason;
 use crate::transfer::{Changes, Limit, MirrorRules};
 
-/// Plays the planner: stores each step's statuses and assignment.
+/// Simulates the planner for one migration: it stores the statuses and the assignment that each step returns.
 struct Run {
     world: World,
     assigned: Option<(String, MigrateWork)>,
@@ -35,7 +35,7 @@ impl Run {
         run
     }
 
-    /// A second operation, after a first has copied the version `full`.
+    /// Sets up an operation in `mode`, after an earlier one in mode `first` has copied the version `full`.
     fn after(first: MigrateMode, mode: MigrateMode) -> Self {
         let mut run = Self::new(first);
         run.step(None);
@@ -271,7 +271,8 @@ fn after_a_cutover_the_spec_cannot_redirect_the_credentials_of_the_storage() {
     assert_eq!(run.world.dataset.cutover(), None);
 }
 
-/// A dataset that was cut over to the whole of its Storage.
+/// Runs a cutover to the root of a Storage, in which every pass ends with `result`. Returns the run and its status
+/// message, once the source has switched or the operation has ended.
 fn cut_over(result: &PassResult, allow_left_out: bool) -> (Run, String) {
     let mut run = Run::new(MigrateMode::Cutover);
     run.world.operation.spec.allow_left_out = allow_left_out;
@@ -454,7 +455,7 @@ fn a_first_sync_of_an_unmounted_volume_does_not_empty_the_dataset() {
     assert_eq!((run.step(Some(empty)).0, run.known().files), (OperationPhase::Failed, 2));
 }
 
-/// Tags the version `full`, and returns what becomes of it.
+/// Tags the version `full`, and returns whether and how that version is kept.
 fn tag(run: &mut Run) -> Keeping {
     let version = run.known().versions.iter_mut().find(|version| version.root == "full").unwrap();
     version.tags = vec!["v".into()];
@@ -528,7 +529,8 @@ impl Run {
         *rules
     }
 
-    /// Plays an agent whose mirror has `files`.
+    /// Simulates a pass that adds and removes files in a mirror of `files` files. Updates `files`, unless the deletion
+    /// limit stops the pass.
     fn pass_with(&mut self, files: &mut u64, added: u64, removed: u64) -> String {
         let changes =
             Changes { added, removed, unchanged: *files - removed, previous_files: *files, ..Changes::default() };

@@ -1,4 +1,4 @@
-//! Sites, legs, prices and the choice of a copy.
+//! Tests how a migration's route is priced, and which copy it reads from.
 
 use serde_json::{Value, json};
 
@@ -8,7 +8,8 @@ use crate::kinds::cluster::CLOUD_LABEL;
 use crate::kinds::datamigrate::MigratePlan;
 use crate::kinds::dataset::scanned;
 
-/// 1 GB in a bucket on some server, listed by `a`. The cluster `a` is in AWS, `b` with the Storage `st` in GCP.
+/// Returns a test world with a 1 GB dataset in a bucket in `source_cloud`, scanned by cluster `a`. Cluster `a` is in
+/// AWS; cluster `b` and the Storage `st` are in GCP.
 pub(super) fn clouds(source_cloud: &str) -> World {
     let mut world = world();
     for (cluster, cloud, price) in [("a", "aws", 0.09), ("b", "gcp", 0.12)] {

@@ -1,4 +1,5 @@
-//! The verdicts that follow from the account of a pass, and where that account is kept.
+//! Tests the verdicts that follow from a pass's account (its counts of what happened to each entry), and where the
+//! account is stored.
 
 use super::*;
 use crate::account::Account;
@@ -15,7 +16,8 @@ fn with_lost_tags() -> PassResult {
     }
 }
 
-/// The result of an agent that sends no account.
+/// Returns a pass result with `count` unsupported files left out, as sent by an agent that reports no full account of
+/// entries.
 fn leaving_out(count: u64, hash: &str) -> PassResult {
     let reasons = (count > 0).then(|| ("Unsupported".to_owned(), count)).into_iter().collect();
     let files = Summary { left_out: count, reasons, unsupported_hash: hash.into(), ..Summary::default() };

@@ -58,7 +58,7 @@ fn a_claim_gets_all_links_even_if_they_have_failed_the_scan() {
         "lastTransitionTime": "2026-01-01T00:00:00Z",
     }] });
     run.world.dataset.status = Some(serde_json::from_value(failed).unwrap());
-    // The second step rebuilds the sources of the running pass.
+    // Step twice: the first step starts the pass, and the second computes the running pass's sources again.
     for _ in 0..2 {
         let (_, message) = run.step(None);
         assert!(run.assigned.is_some(), "{message}");

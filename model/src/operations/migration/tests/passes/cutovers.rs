@@ -16,7 +16,7 @@ fn a_cutover_switches_only_after_a_later_pass_has_found_no_change() {
     use OperationPhase::{Complete, Executing, Pending};
     let mut run = Run::after(MigrateMode::Sync, MigrateMode::Cutover);
     run.step(None);
-    // The first pass proves nothing, even if it finds no change.
+    // The cutover does not switch after its first pass, even one without changes, nor after a pass that finds a change.
     for report in [passed("full", Changes::default()), changed_one_file()] {
         assert_eq!(run.step(Some(report)).0, Pending);
         assert_eq!(run.known().cutover, None);

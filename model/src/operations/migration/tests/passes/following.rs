@@ -1,4 +1,4 @@
-//! A follower with watches and polls, over simulated time.
+//! Tests a sync that follows its source through watches and polls, over simulated time.
 
 use super::*;
 use crate::datasets::watchers::Watchers;
@@ -8,17 +8,18 @@ use crate::protocol::watch::WatchReport;
 
 /// The store writes that a pass causes besides those of its controller: two reports and two updates of its dataset.
 const WRITES_PER_PASS: u64 = 4;
-/// 1,200 objects at one end.
+/// The number of list requests for one listing of the source or the mirror, each of which has 1,200 objects.
 const PAGES: u64 = 2;
 
-/// Plays the planner and the agents. Passes and listings take no time.
+/// Simulates the planner and the agents of a sync that follows its source. Passes and listings take no simulated time.
 struct Fleet {
     run: Run,
     /// The versions at the source and in the mirror.
     source: u64,
     mirror: u64,
     folders: Option<WatchReport>,
-    /// By cluster and id: when each poll began, when it lists next, and its report.
+    /// The running polls by cluster and assignment id: each one's start time, the time of its next listing, and its
+    /// report.
     polls: BTreeMap<(String, String), (u64, u64, WatchReport)>,
     /// The prefixes of each pass.
     passes: Vec<String>,

@@ -1,4 +1,4 @@
-//! The claim that says whose a mirror is: its counter, a takeover, and the comparison after a restore.
+//! Tests the claim that records who owns a mirror: its counter, a takeover, and the comparison after a restore.
 
 use super::*;
 
