@@ -20,7 +20,7 @@ fn csr() -> Csr {
 #[test]
 fn every_identity_round_trips_through_a_certificate() {
     let authority = authority();
-    // 0.5 s past the second, to test truncation.
+    // The time is 0.5 s past a whole second, to test that a certificate's times are truncated to seconds.
     let now = at(100).checked_add(SignedDuration::from_millis(500)).unwrap();
     let name = "c".repeat(63);
     for identity in

@@ -16,14 +16,14 @@ struct Outcome {
     server: Result<(), rustls::Error>,
     /// The application bytes that reached the server.
     received: Vec<u8>,
-    /// Leaf and authority that the client saw.
+    /// The certificates that the server presented to the client: its leaf and its authority.
     seen_by_client: Vec<CertificateDer<'static>>,
     seen_by_server: Vec<CertificateDer<'static>>,
     alpn: Option<Vec<u8>>,
     resumed: bool,
 }
 
-/// Runs a whole connection in memory: handshake, and the client's message as soon as TLS lets it out.
+/// Runs a whole TLS connection in memory: the handshake, then one message from the client as soon as TLS allows it.
 fn connect(client: Arc<ClientConfig>, server: Arc<ServerConfig>, name: &str) -> Outcome {
     let mut client = ClientConnection::new(client, name.to_owned().try_into().unwrap()).unwrap();
     let mut server = ServerConnection::new(server).unwrap();
@@ -31,7 +31,8 @@ fn connect(client: Arc<ClientConfig>, server: Arc<ServerConfig>, name: &str) -> 
     let mut client_end = Ok(());
     let mut server_end = Ok(());
     let mut received = Vec::new();
-    // Flights until neither side has anything left to send: no handshake has more than a handful.
+    // Pass TLS records back and forth until neither side has anything left to send. A handshake needs only a few
+    // rounds.
     loop {
         let mut flight = Vec::new();
         while client.wants_write() {
@@ -121,7 +122,7 @@ fn client_without_a_certificate_connects_anonymously() {
 fn client_from_another_ca_is_rejected_before_any_data() {
     let site = Site::new();
     let other = Site::new();
-    // It trusts our hub, but its own certificate comes from elsewhere.
+    // The client trusts the hub's CA, but its own certificate comes from another CA, so the server refuses it.
     let outcome = connect(client(Some(&other.bundle(&cluster("a"))), &site), server(&site.bundle(&hub(1))), HUB_NAME);
     assert_eq!(refused(&outcome.server), &CertificateError::UnknownIssuer);
     assert_eq!(outcome.received, b"");

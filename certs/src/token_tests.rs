@@ -183,7 +183,8 @@ proptest! {
         let record = TokenRecord { secret_hash: good.secret_hash(), purpose: onprem(), expires_at: at(60), used: None };
         if let Ok(read) = changed.parse::<JoinToken>() {
             let accepted = verdict(&record, &read, "k", &onprem(), at(0)).is_ok();
-            // `verdict` checks only the secret. The hub looks up the id, and the client checks the pin.
+            // An altered token may pass `verdict`, which checks only the secret. Its id or CA pin must then differ,
+            // which the hub's lookup or the client would detect.
             prop_assert!(!accepted || read.id() != good.id() || read.pin() != good.pin());
         }
     }

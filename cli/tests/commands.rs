@@ -34,7 +34,7 @@ impl Bed {
         fluvial().env("FLUVIAL_KUBECONFIG", &self.kubeconfig).args(arguments).output().unwrap()
     }
 
-    /// What a command prints, or why it fails.
+    /// Runs `fluvial` with `arguments`. Returns its stdout if it succeeds, and its stderr if it fails.
     fn run(&self, arguments: &[&str]) -> Result<String, String> {
         stdout_of(self.output(arguments))
     }
@@ -43,7 +43,7 @@ impl Bed {
         serde_json::from_str(&self.run(arguments).unwrap()).unwrap()
     }
 
-    /// Applies a text by stdin.
+    /// Runs `fluvial apply` with the manifest `text` on its standard input.
     fn apply(&self, text: &str) -> Result<String, String> {
         let mut child = fluvial()
             .env("FLUVIAL_KUBECONFIG", &self.kubeconfig)
@@ -177,7 +177,7 @@ fn delete_removes_objects_and_watch_reports_changes() {
     };
     let lines = watch("table");
     let objects = watch("json");
-    // Both watches must see the second dataset, whether they started before or after this.
+    // Replace dataset `d` with `e`. Both watches must report `e`, whether they connect before or after this change.
     bed.run(&["delete", "dataset", "d", "--wait"]).unwrap();
     bed.apply(&DATASET.replace("name: d", "name: e")).unwrap();
     let shown = stdout_of(lines.wait_with_output().unwrap()).unwrap();
@@ -274,7 +274,7 @@ fn options_secret_is_never_printed_and_is_deleted_with_its_owner() {
         assert_not_printed("aHVudGVy", &output);
         assert_not_printed("hunter", &output);
     }
-    // Created again, it fails and leaves the Secret of the first one alone.
+    // Repeating the `create` command fails, and must not delete the Secret that the first run created.
     assert!(bed.run(&create).unwrap_err().contains("already exists"));
     assert!(bed.run(&["get", "secret", "s-storage-options", "-n", "fluvial-system"]).is_ok());
     // A failed command leaves no Secret behind and prints no secret value.
@@ -326,7 +326,8 @@ fn datasets_placements_and_migrations_are_created_as_they_are_written() {
     );
     let unread = bed.run(&["dataset", "ls", "d"]).unwrap_err();
     assert!(unread.contains("has not been scanned yet"), "{unread}");
-    // The dataset controller writes the reason, which can take longer than the command's timeout.
+    // The dataset controller may write the reason only after the command has timed out, so retry the command until its
+    // error has the reason.
     let mut attempts = 0;
     wait_for(DEADLINE, "a timeout that names its reason", || {
         attempts += 1;
@@ -411,7 +412,7 @@ fn query_supports_every_output_format() {
     assert_eq!(bed.run(&["query", "-o", "csv", sql]).unwrap(), "name,n,root\nd,0,\n");
     assert_eq!(bed.run(&["query", "-o", "table", sql]).unwrap(), "name   n   root\nd      0\n");
     let arrow = bed.output(&["query", "-o", "arrow", sql]).stdout;
-    // An IPC stream begins with the continuation mark and ends with an empty message.
+    // An Arrow IPC stream begins with the continuation marker (four 0xff bytes) and ends with an empty message.
     assert_eq!((&arrow[..4], &arrow[arrow.len() - 8..]), (&[0xff; 4][..], &[0xff, 0xff, 0xff, 0xff, 0, 0, 0, 0][..]));
     let schema = bed.run(&["query", "--schema", "-o", "csv"]).unwrap();
     assert!(

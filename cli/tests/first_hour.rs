@@ -88,7 +88,7 @@ fn a_member_joins_with_a_token_as_it_is_printed() {
 fn proxy_is_bypassed_for_a_local_hub() {
     let folder = tempfile::tempdir().unwrap();
     let (_hub, kubeconfig) = first_hub(folder.path());
-    // Nobody listens at the proxy's port.
+    // Nothing listens on the proxy's port, so any request that is sent through the proxy fails.
     for (name, value) in
         [("HTTPS_PROXY", "http://127.0.0.1:9"), ("https_proxy", "http://127.0.0.1:9"), ("HTTPS_PROXY", "proxy:9")]
     {

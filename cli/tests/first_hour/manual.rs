@@ -19,7 +19,8 @@ use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
 use serde_json::json;
 
-/// Below the limit of the test runner, so that a failure shows the transcript.
+/// How long a script may run. It is below the test runner's limit, so that a script that hangs still has its transcript
+/// printed.
 const DEADLINE: Duration = Duration::from_secs(330);
 
 fn read(file: &str) -> String {
@@ -39,12 +40,13 @@ fn blocks(page: &str) -> Vec<String> {
     blocks_in("sh", page)
 }
 
-/// The commands of a page, on a free port if it starts a fleet on the default one.
+/// Returns the shell blocks of a manual page as one script. `fluvial up --detach` gets an explicit port in place of the
+/// default one.
 fn commands(page: &str) -> String {
     blocks(page).concat().replace("fluvial up --detach\n", "fluvial up --detach --listen 127.0.0.1:7461\n")
 }
 
-/// A command that applies the manifest.
+/// Returns a shell command that passes `manifest` to `fluvial apply`.
 fn apply(manifest: &str) -> String {
     format!("fluvial apply -f - <<'END'\n{manifest}END\n")
 }
@@ -82,7 +84,7 @@ fn run(mut script: String, variables: &[(&str, &str)]) {
         .spawn()
         .unwrap();
     let status = shell.wait().unwrap();
-    // Whatever the script left running in the background.
+    // Kill whatever the script left running in the background.
     let _ = killpg(Pid::from_raw(shell.id().try_into().unwrap()), Signal::SIGKILL);
     eprintln!("{}", String::from_utf8_lossy(&fs::read(home.join("transcript")).unwrap()));
     assert!(status.success(), "the script exited with {status}");
@@ -90,7 +92,8 @@ fn run(mut script: String, variables: &[(&str, &str)]) {
     assert!(foreign.accept().is_err(), "a command called the cluster of ~/.kube/config");
 }
 
-/// Runs a script with the AWS variables of a store, which must copy `raw/photos` to `archive/photos`.
+/// Runs `script` with the AWS variables of a new MinIO server, and asserts that it has copied `raw/photos` to
+/// `archive/photos`.
 fn run_with_buckets(script: String) {
     let minio = Minio::start();
     minio.create_bucket("raw");
@@ -167,7 +170,8 @@ fn each_command_brings_its_own_server_and_identity() {
     assert_eq!(azurite.blob("site/index.html"), b"live");
 }
 
-/// The clouds' own programs are replaced by ones that leave the same files, and their servers by ones on this machine.
+/// Runs the examples of `docs/guides/cloud-accounts.md`. Stand-ins replace the clouds' command-line tools and write the
+/// same files, and local servers replace the clouds.
 #[test]
 fn the_guide_copies_a_bucket_from_s3_to_r2_gcs_and_azure() {
     let s3 = Minio::start();
@@ -202,7 +206,8 @@ fn the_guide_copies_a_bucket_from_s3_to_r2_gcs_and_azure() {
     assert!(azurite.blob("photos/film.mp4") == large);
 }
 
-/// With `FLUVIAL_EARLIER_BIN`, that program registers the pairs.
+/// Source and target pairs that were registered earlier are not copied again. If `FLUVIAL_EARLIER_BIN` names an older
+/// `fluvial` binary, that binary registers them.
 #[test]
 fn pairs_of_the_previous_release_go_on_without_a_new_copy() {
     let earlier = std::env::var("FLUVIAL_EARLIER_BIN").unwrap_or_default();
@@ -286,7 +291,7 @@ fn the_guide_survives_a_lost_cloud() {
     run(script + "trap - EXIT\ndiff -r west/sales west/spare/sales || diff -r east/photos west/spare/photos\n", &[]);
 }
 
-/// The two examples of the guide to going back. Each ends by stopping its fleet.
+/// Returns the two example scripts of `docs/guides/going-back.md`. Each ends by stopping the fleet that it started.
 fn examples_of_going_back() -> [String; 2] {
     let script = commands("docs/guides/going-back.md");
     let examples: Vec<String> =
@@ -324,7 +329,8 @@ fn the_guide_moves_a_bucket_to_another_server() {
         ("NEW_KEY", new.access_key.as_str()),
         ("NEW_SECRET", new.secret_key.as_str()),
     ];
-    // The page shows the dry run last, although a reader who wants it runs it before the copy.
+    // The guide shows the dry run (`price`) last, but a reader would run it before the copy, so move that block
+    // forward.
     let mut script = blocks("docs/guides/move-a-bucket.md");
     let price = script.pop().unwrap();
     let way_back = script.pop().unwrap();
@@ -358,7 +364,7 @@ fn the_training_guide_repeats_a_run_after_the_data_has_changed() {
 
 #[test]
 fn the_catalog_guide_answers_its_fifteen_questions() {
-    // Each answer must match these patterns.
+    // For each question of the catalog guide, in order: the `grep -E` patterns that its command's output must match.
     let answers: [&[&str]; 15] = [
         &["customers .* readme: One row for each customer, for the churn model"],
         &["Owner: +Web team <web@example.org>"],
@@ -390,7 +396,7 @@ fn the_catalog_guide_answers_its_fifteen_questions() {
         "for name in customers events old-export; do until fluvial describe $name | grep 'Table:'; do :; done; done\n";
     assert_eq!(blocks.len(), answers.len());
     for (question, patterns) in blocks.iter().zip(answers) {
-        // A query prints JSON into a file, and a table in a terminal.
+        // A query prints JSON when it is redirected to a file, so ask for the table that a reader sees in a terminal.
         let question = format!("\n{question}").replace("\nfluvial query", "\nfluvial query -o table");
         script += &format!("{{{question}}} > answer\ncat answer\n");
         script.extend(patterns.iter().map(|pattern| format!("grep -E -e '{pattern}' answer\n")));

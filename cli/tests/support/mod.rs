@@ -52,13 +52,13 @@ pub fn fluvial() -> Command {
     Command::new(env!("CARGO_BIN_EXE_fluvial"))
 }
 
-/// What a command printed, or why it failed.
+/// Returns a command's stdout if it succeeded, and its stderr as the error if it failed.
 pub fn stdout_of(output: Output) -> Result<String, String> {
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     if output.status.success() { Ok(text(&output.stdout)) } else { Err(text(&output.stderr)) }
 }
 
-/// The first hub and the kubeconfig that reaches it.
+/// Starts the first hub of a new fleet in `folder`. Returns the hub and the path of a kubeconfig for it.
 pub fn first_hub(folder: &Path) -> (Hub, PathBuf) {
     let listen: SocketAddr = ([127, 0, 0, 1], free_port()).into();
     let data_dir = folder.join("hub-1");

@@ -137,7 +137,8 @@ fn nothing_is_promised_that_the_copies_do_not_have() {
     );
 }
 
-/// No test has systemd as its first process. So `systemctl` works offline, and the test runs the unit's command itself.
+/// Tests the systemd unit that `fluvial up --at-boot` installs. No systemd is running here, so `systemctl` works
+/// offline and the test runs the unit's `ExecStart` command itself.
 // Promise: local-fleet/at-boot
 #[test]
 fn the_unit_for_a_reboot_is_enabled_and_lets_a_follower_go_on() {

@@ -1,4 +1,4 @@
-//! A person at a shell, who has an empty home directory and the keys of an S3 server.
+//! Simulates a user at a shell, with an empty home directory and the keys of an S3 server.
 
 use std::cell::RefCell;
 use std::fmt::Write as _;
@@ -14,13 +14,13 @@ use tempfile::TempDir;
 
 const COLUMNS: u16 = 100;
 const ROWS: u16 = 40;
-/// The time for one command, in seconds.
+/// The time limit for one command, in seconds.
 const DEADLINE: &str = "120";
 
-/// What differs from run to run, and what stands for it in a transcript. Each replacement is as wide as what it
-/// replaces, or ends its line, so that tables stay aligned.
+/// Patterns of output that differs from run to run, each with the fixed text that replaces it in a transcript. A
+/// replacement keeps the width or ends its line, so that tables stay aligned.
 const BY_CHANCE: [(&str, &str); 13] = [
-    // Progress and reasons for waiting reach a log only if the machine is slow.
+    // Progress lines and reasons for waiting appear only on a slow machine, so they are removed.
     (r"(?m)^(waiting|Preparing|Comparing|Copying|Executing|Finishing)\b.*\n(    \S.*\n)*", ""),
     (r"(?m)^Tables: +the tables of version \d+ are being read.*\n", ""),
     (r" in [\d.]+ (s|min)\b", " in 0.2 s"),
@@ -61,7 +61,7 @@ impl Reader {
         Self { home: tempfile::tempdir().unwrap(), store, groups: RefCell::default() }
     }
 
-    /// Runs a command. Both its outputs are in `stdout`, in their order.
+    /// Runs a shell command. The result's `stdout` has both its stdout and its stderr, in the order they were written.
     pub fn run(&self, command: &str, output: Output) -> process::Output {
         let mut shell = Command::new("timeout");
         shell.arg(DEADLINE);
@@ -98,7 +98,7 @@ impl Reader {
         assert!(done.status.success(), "{}", String::from_utf8_lossy(&done.stdout));
     }
 
-    /// Runs a session, and returns its transcript.
+    /// Runs the shell commands in `session`, one per line, and returns the transcript of the commands and their output.
     pub fn record(&self, session: &str, output: Output) -> String {
         let mut transcript = String::new();
         for line in session.lines() {
@@ -110,7 +110,8 @@ impl Reader {
                 self.prepare(line);
                 continue;
             };
-            // What goes on in the background must outlast its terminal, and keep no pipe open.
+            // A background command must outlive the terminal and keep no pipe open, so it runs without a terminal and
+            // its output is discarded.
             let done = if command.ends_with('&') {
                 self.run(&format!("exec >/dev/null 2>&1; {command}"), Output::Pipe)
             } else {
@@ -136,7 +137,7 @@ impl Drop for Reader {
     }
 }
 
-/// What remains on the screen, without colours and without the progress bar.
+/// Returns the text that a terminal shows after receiving `bytes`, without colours or the erased progress bar.
 fn on_screen(bytes: &[u8]) -> String {
     let mut terminal = vt100::Parser::new(500, COLUMNS, 0);
     terminal.process(bytes);

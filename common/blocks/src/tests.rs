@@ -10,7 +10,7 @@ fn hashes(blocks: &[Vec<u8>]) -> Vec<BlockHash> {
     blocks.iter().map(|block| BlockHash::of(block)).collect()
 }
 
-/// How many of the blocks the database has. Any that it returns must be right.
+/// Counts how many of `blocks` are in the database, and asserts that each of those has the right contents.
 fn present(database: &BlockDatabase, blocks: &[Vec<u8>]) -> usize {
     let has = |block: &&Vec<u8>| {
         database.get(&BlockHash::of(block)).unwrap().inspect(|found| assert_eq!(found.data, **block)).is_some()
@@ -93,13 +93,14 @@ fn damage_anywhere_loses_at_most_some_blocks_and_they_can_be_put_again() {
         assert_eq!(present(&database, &all), all.len());
         left
     };
-    // The first byte of a page is its type, and the last ones belong to a row.
+    // Damage each SQLite page in two places: at offset 0, which holds the page's type, and at 4000, among its rows.
     for page in 1..intact.len() / 4096 {
         for offset in [0, 4000] {
             let mut bytes = intact.clone();
             bytes[page * 4096 + offset] ^= 1;
             let left = after(&bytes);
-            // The third page is the root of the table of blocks.
+            // Most blocks must survive, unless the damage is in page 2, which is the root of the SQLite table of
+            // blocks.
             assert!(left >= 150 || page == 2, "{left} blocks are left after a flip at {offset} of page {page}");
         }
     }

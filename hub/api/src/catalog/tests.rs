@@ -26,7 +26,7 @@ impl CatalogSource for File {
     }
 }
 
-/// The tables and views as `fluvial-raft` lays them out, with `clusters` filled.
+/// Creates a catalog database at `path` with the tables and views of `fluvial-raft`, and fills the table `clusters`.
 fn write_catalog(path: &Path, clusters: i64) {
     let db = Connection::open(path).unwrap();
     db.pragma_update(None, "journal_mode", "WAL").unwrap();
@@ -59,7 +59,7 @@ fn engine_with(dir: &Path, limits: Limits) -> (QueryEngine, Arc<File>) {
     (QueryEngine::open(Arc::clone(&file) as Arc<dyn CatalogSource>, limits), file)
 }
 
-/// Low limits on the result, and a time limit that outlasts a stalled process.
+/// Returns query limits that allow only small results, but enough time that a busy machine causes no timeout.
 fn small() -> Limits {
     Limits { time: Duration::from_secs(20), rows: 1000, bytes: 1024 * 1024, ..Limits::default() }
 }
@@ -208,7 +208,8 @@ async fn invalid_sql_error_names_the_problem() {
 async fn expensive_query_fails_naming_the_limit() {
     let dir = tempfile::tempdir().unwrap();
     let (engine, file) = engine_with(dir.path(), small());
-    // Only for statements that should run out of time: under load, the others could too.
+    // This engine has a short time limit. It runs only the statements that should time out, because on a busy machine
+    // the others could exceed that limit too.
     let hasty = QueryEngine::open(file, Limits { time: Duration::from_millis(300), ..small() });
     let endless = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n)";
     let deep = format!("SELECT {}1{}", "(1+".repeat(600), ")".repeat(600));

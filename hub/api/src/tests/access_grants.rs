@@ -13,7 +13,7 @@ use super::roles::{by, give};
 
 const GRANTS: &str = "/apis/fluvial.io/v1alpha1/accessgrants";
 
-/// A hub on which bob may do everything in `default`.
+/// Starts a hub on which the user bob may do everything in the namespace `default`.
 async fn start(separate_teams: bool) -> Hub {
     let hub = Hub::with_roles().await;
     seed(&hub.state.objects, &SystemClock, separate_teams).await.unwrap();

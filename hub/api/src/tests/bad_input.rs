@@ -23,7 +23,8 @@ async fn nested_object_is_refused_unless_it_can_be_read_back() {
         hub.call("POST", DATASETS, "application/yaml", yaml).await
     };
     create(117).await.ok(201);
-    // YAML's parser accepts one level more than JSON's.
+    // Deeper objects are refused. That includes 125 levels, which the YAML parser accepts but the JSON parser could not
+    // read back.
     for levels in [118, 125] {
         let refused = create(levels).await;
         assert!(refused.code == 400 && refused.message().contains("maximum of 120 levels"), "{}", refused.text);
@@ -117,7 +118,7 @@ async fn labels_that_look_like_sql_are_refused_before_they_are_stored() {
     assert_eq!(answer, json!([{ "n": 1 }]));
 }
 
-/// JSON of every shape, often with the field names that objects have.
+/// Generates JSON values of every shape, often with the field names of real API objects.
 fn any_json() -> impl Strategy<Value = Value> {
     let leaf = prop_oneof![
         Just(Value::Null),
@@ -145,7 +146,7 @@ fn any_json() -> impl Strategy<Value = Value> {
     })
 }
 
-/// One hub for all cases: starting one takes longer than a case.
+/// Returns the runtime and hub that all property-test cases share, because starting a hub takes longer than a case.
 fn shared() -> &'static (tokio::runtime::Runtime, Hub) {
     static SHARED: OnceLock<(tokio::runtime::Runtime, Hub)> = OnceLock::new();
     SHARED.get_or_init(|| {

@@ -11,7 +11,7 @@ use super::roles::{RBAC, binding, by, give};
 
 const IN_DEFAULT: &str = "/apis/fluvial.io/v1alpha1/namespaces/default";
 
-/// Gives ann all verbs on one resource, everywhere.
+/// Grants the user ann all verbs on `resource` in every namespace.
 async fn allow(hub: &Hub, resource: &str) {
     let rules = json!([{ "apiGroups": ["*"], "verbs": ["*"], "resources": [resource] }]);
     hub.post(&format!("{RBAC}/clusterroles"), &json!({ "metadata": { "name": resource }, "rules": rules }))
@@ -136,7 +136,7 @@ async fn a_secret_that_a_spec_names_is_not_unused() {
     hub.post(DATASETS, &json!({ "metadata": { "name": "d" }, "spec": spec })).await.ok(201);
     let if_unused = format!("{SECRETS}/keys?requireUnused=true");
     hub.delete(&if_unused).await.ok(422);
-    // The deletion of a collection makes the same check, and then deletes nothing.
+    // Deleting all Secrets with `requireUnused` is refused too if one is in use, and then even the unused ones stay.
     hub.post(SECRETS, &json!({ "metadata": { "name": "another" } })).await.ok(201);
     hub.delete(&format!("{SECRETS}?requireUnused=true")).await.ok(422);
     hub.get(&format!("{SECRETS}/another")).await.ok(200);

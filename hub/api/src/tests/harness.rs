@@ -59,7 +59,7 @@ pub struct Reply {
 }
 
 impl Reply {
-    /// The Status' message.
+    /// Returns the `message` of the Kubernetes Status in the body, or an empty string if there is none.
     pub fn message(&self) -> &str {
         self.body["message"].as_str().unwrap_or_default()
     }
@@ -135,7 +135,7 @@ impl Hub {
         tokio::time::timeout(TIMEOUT, met).await.expect("the permissions did not take effect");
     }
 
-    /// Sends a request as it is.
+    /// Sends a prepared request to the API's router and returns the response.
     pub async fn send(&self, mut request: Request<Body>) -> Reply {
         request.extensions_mut().insert(self.rights.clone());
         let response = self.router.clone().oneshot(request).await.unwrap();
@@ -171,7 +171,7 @@ impl Hub {
         self.call("DELETE", path, "", Body::empty()).await
     }
 
-    /// A cluster, a storage in it and a dataset.
+    /// Creates the Cluster `onprem`, its Storage `disk` and the Dataset `d`.
     pub async fn populate(&self) {
         self.post(CLUSTERS, &json!({ "metadata": { "name": "onprem" } })).await.ok(201);
         let spec = json!({ "uri": "file:///srv/data", "cluster": "onprem" });
@@ -204,7 +204,7 @@ pub fn accepting(path: &str, accept: &str) -> Request<Body> {
     Request::builder().uri(path).extension(user()).header(ACCEPT, accept).body(Body::empty()).unwrap()
 }
 
-/// A dataset as a user writes it.
+/// Returns the JSON of a Dataset called `name`, as a user would submit it.
 pub fn dataset(name: &str) -> Value {
     json!({
         "apiVersion": "data.fluid.io/v1alpha1", "kind": "Dataset", "metadata": { "name": name },

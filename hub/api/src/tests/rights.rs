@@ -20,7 +20,7 @@ fn by_ann(method: &str, path: &str, body: &str) -> Request<Body> {
     builder.body(Body::from(body.to_owned())).unwrap()
 }
 
-/// Every call that there is for a kind: the verb, the method, the path and its query.
+/// Lists every API call for a kind, each as its RBAC verb, its HTTP method, and its path with the query string.
 fn calls(info: &KindInfo) -> Vec<(&'static str, &'static str, String)> {
     let root = if info.group.is_empty() { "/api".to_owned() } else { format!("/apis/{}", info.group) };
     let space = if info.scope == Scope::Namespaced { "/namespaces/default" } else { "" };
@@ -88,7 +88,7 @@ async fn forbidden_message_matches_kubernetes() {
 #[tokio::test]
 async fn user_without_a_role_gets_discovery_but_no_rows() {
     let hub = Hub::with_roles().await;
-    // One rule for discovery, two for reviews, and one for queries, which is bound last.
+    // Wait until ann has all four default rules: one for discovery, two for reviews, and one for queries, bound last.
     hub.settled(|rights| rights.policy().rules(UserInfo { user: "ann", groups: &[] }, "").count() >= 4).await;
     for path in ["/api", "/apis", "/api/v1", "/apis/data.fluid.io/v1alpha1", "/openapi/v3"] {
         assert_eq!(hub.send(by_ann("GET", path, "")).await.code, 200, "{path}");

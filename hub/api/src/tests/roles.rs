@@ -117,14 +117,15 @@ async fn users_cannot_grant_permissions_they_lack() {
     assert_eq!(hub.send(by("ann", "PATCH", &format!("{roles}/team:read"), &wider)).await.code, 403);
     let label = json!({ "metadata": { "labels": { "a": "b" } } });
     hub.send(by("ann", "PATCH", &format!("{roles}/team:read"), &label)).await.ok(200);
-    // The same holds for bindings; she cannot bind a missing role.
+    // Ann may bind a role within her own rights, but not `cluster-admin` or a role that does not exist.
     hub.send(by("ann", "POST", &bindings, &binding("bob-edit", "edit", "bob"))).await.ok(201);
     let beyond = hub.send(by("ann", "POST", &bindings, &binding("bob", "cluster-admin", "bob"))).await;
     assert_eq!(beyond.code, 403, "{}", beyond.text);
     assert_eq!(hub.send(by("ann", "POST", &bindings, &binding("bob", "nothing", "bob"))).await.code, 404);
     let cluster_wide = format!("{RBAC}/clusterrolebindings");
     assert_eq!(hub.send(by("ann", "POST", &cluster_wide, &binding("ann", "view", "ann"))).await.code, 403);
-    // `bind` and `escalate` waive the check for the roles they name.
+    // The verbs `bind` and `escalate` let a user grant more than her own rights, but only with the roles that they
+    // name.
     let rules = json!([
         { "verbs": ["bind"], "apiGroups": ["rbac.authorization.k8s.io"], "resources": ["clusterroles"],
           "resourceNames": ["cluster-admin"] },
@@ -183,7 +184,7 @@ async fn query_returns_only_rows_the_caller_may_list() {
     ] {
         assert_eq!(ask("ann", sql).await, (200, json!([{ "n": count }])), "{sql}");
     }
-    // Attempts to bypass the views.
+    // Each of these queries tries to bypass the views that hide other users' rows.
     for sql in [
         "SELECT name FROM main.datasets",
         "SELECT count(*) FROM main.datasets",
@@ -200,7 +201,7 @@ async fn query_returns_only_rows_the_caller_may_list() {
         assert_eq!(code, 400, "{sql}: {body}");
         assert!(body["message"].as_str().unwrap().contains("refused"), "{sql}: {body}");
     }
-    // The administrator sees all, as does whoever may list everywhere.
+    // The administrator sees all rows, as does a user who may list datasets in every namespace.
     let all = hub.post(QUERY, &json!({ "sql": names })).await.ok(200);
     assert_eq!(all.as_array().unwrap().len(), 3);
     let fleet = format!("{RBAC}/clusterrolebindings");
@@ -320,7 +321,7 @@ async fn quota_holds_under_concurrent_creates() {
     let all = hub.get(DATASETS).await.ok(200);
     assert_eq!(all["items"].as_array().unwrap().len(), 1 + created);
     assert_eq!(hub.get(&format!("{quotas}/q")).await.ok(200)["status"]["objects"]["datasets"], 1 + created);
-    // A dry run is refused alike; another namespace, and another kind, are not counted.
+    // The quota refuses a dry run too. It does not count objects of another namespace or kind.
     assert_eq!(hub.post(&format!("{DATASETS}?dryRun=All"), &dataset("x")).await.code, 403);
     hub.post(SECRETS, &json!({ "metadata": { "name": "s" } })).await.ok(201);
     // Deleting frees quota, and the status reflects it.

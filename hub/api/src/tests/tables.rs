@@ -17,7 +17,7 @@ async fn rows(hub: &Hub, user: &str, sql: &str) -> String {
     reply.text.lines().skip(1).collect::<Vec<_>>().join(" ")
 }
 
-/// Lets a user get these resources of one dataset.
+/// Grants `user` the verb `get` on `resources`, for the dataset named `dataset` only.
 async fn share(hub: &Hub, user: &str, dataset: &str, resources: &[&str]) {
     let rule = json!({ "apiGroups": ["*"], "verbs": ["get"], "resources": resources, "resourceNames": [dataset] });
     hub.post(&format!("{RBAC}/clusterroles"), &json!({ "metadata": { "name": user }, "rules": [rule] })).await.ok(201);
@@ -26,7 +26,7 @@ async fn share(hub: &Hub, user: &str, dataset: &str, resources: &[&str]) {
     hub.settled(|rights| rights.policy().reach(who, "get", "", "datasets", "").contains("default", dataset)).await;
 }
 
-/// The datasets `d` and `private`, each with two versions and a mirror that keeps the first.
+/// Starts a hub with the datasets `d` and `private`. Each has two versions, and a mirror that keeps the first version.
 async fn with_history() -> Hub {
     let hub = Hub::with_roles().await;
     hub.populate().await;
@@ -84,7 +84,8 @@ async fn a_share_shows_the_rows_of_one_dataset() {
     }
     assert_eq!(rows(&hub, "ann", "SELECT count(*), count(cost_per_month) FROM copies").await, "3,0");
     assert_eq!(rows(&hub, "cid", "SELECT sum(cost_per_month) FROM copies WHERE dataset = 'd'").await, "1.5");
-    // The condition would fail on the hidden row, and quote its name.
+    // On the hidden dataset `private`, this WHERE clause would raise an error that quotes the name. So the row must be
+    // filtered out before the clause is evaluated.
     let sql = "SELECT phase FROM datasets WHERE name > 'p' AND json_extract('{}', name)";
     assert_eq!([rows(&hub, "ann", sql).await, rows(&hub, "bob", sql).await], ["", ""]);
 }

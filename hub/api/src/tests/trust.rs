@@ -1,4 +1,4 @@
-//! Which jobs and runtimes the hub records as an administrator's.
+//! Tests which jobs and runtimes the hub records as written by an administrator.
 
 use fluvial_kinds::meta::TRUSTED;
 use serde_json::{Value, json};

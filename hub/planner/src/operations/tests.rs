@@ -1,5 +1,5 @@
-//! A kind of operation that only this file knows gets queueing, pausing, events, schedules and clean-up from the
-//! controller.
+//! Tests that a new kind of operation, defined only in this file, gets queueing, pausing, events, schedules and
+//! clean-up from the shared controller.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -28,7 +28,7 @@ use super::{Registration, decoders, reconcile};
 use crate::context::PlannerContext;
 use crate::informer::InformerCache;
 
-/// The one registration that a new kind needs.
+/// Registers the test's operation kind, `DataProbe`, with the controller. A new kind needs only one such entry.
 const KINDS: &[Registration] = &[Registration::of::<DataProbe>()];
 
 /// The one handler that a new kind needs. The operation runs on cluster `a` until it is deleted.
@@ -93,7 +93,8 @@ async fn a_free_slot_goes_to_the_oldest_operation_among_equals() {
     put(probe("running", json!({}))).await;
     run_controller(&context).await;
 
-    // The oldest is neither the first nor the last by name.
+    // Create operations of different ages in seconds. The oldest is in the middle by name, so sorting by name cannot
+    // pass for sorting by age.
     for (name, age) in [("a", 20), ("b", 40), ("c", 0)] {
         let mut waiting = probe(name, json!({}));
         waiting.0.metadata.creation_timestamp = Some(context.clock.now() - jiff::SignedDuration::from_secs(age));
@@ -194,14 +195,15 @@ async fn run_controller(context: &PlannerContext) -> InformerCache {
     read().await
 }
 
-/// Its uid is its name.
+/// Returns a `DataProbe` operation in the namespace `default`, with `name` as both its name and its uid.
 fn probe(name: &str, spec: Value) -> DataProbe {
     let mut load = DataLoad::new("default", name, serde_json::from_value::<DataLoadSpec>(spec).unwrap());
     load.metadata.uid = name.to_owned();
     DataProbe(load)
 }
 
-/// The API type. In the model, macros write what follows; here it borrows the fields of DataLoad.
+/// An operation kind that exists only in these tests and reuses the fields of `DataLoad`. For a real kind, macros
+/// generate the trait implementations below.
 #[derive(Debug, Clone, PartialEq, serde::Serialize, serde::Deserialize, schemars::JsonSchema)]
 struct DataProbe(DataLoad);
 

@@ -1,4 +1,5 @@
-//! What cannot be compared with PostgreSQL: SQLite's spellings, refusals, indexes, limits and the statements of tools.
+//! Tests the parts of the SQL dialect that cannot be compared with PostgreSQL: SQLite's own syntax, refused statements,
+//! use of indexes, limits, and the statements that client tools send.
 
 use std::time::Duration;
 
@@ -19,7 +20,7 @@ pub(super) fn context(rules: Rules) -> Context {
     Context::new(TABLES, rules, "o'neil", "2026-03-01T23:30:00Z".parse().unwrap())
 }
 
-/// The catalog's tables and indexes, after the statements in `rows`.
+/// Returns an in-memory database with the catalog's tables and indexes, filled by the SQL statements in `rows`.
 pub(super) fn catalog(rows: &str) -> Connection {
     let database = Connection::open_in_memory().unwrap();
     functions::register(&database, &|| false).unwrap();
@@ -53,7 +54,8 @@ fn run(database: &Connection, translation: Translation, context: &Context) -> Re
     result.map_err(|error| SqlError::of_sqlite(error.to_string()))?
 }
 
-/// The names and the rows as the port sends them, one line each.
+/// Runs `sql` and returns a line of column names and a line for each row, with values as the PostgreSQL port sends
+/// them.
 pub(super) fn answer(database: &Connection, sql: &str, context: &Context) -> Result<String> {
     let ResultSet { columns, rows, .. } = run(database, Translation::of(sql, context, &[])?, context)?;
     let mut lines = vec![Vec::new(); rows.len() + 1];

@@ -29,14 +29,14 @@ async fn query_rows(hub: &TestHub, sql: &str) -> Vec<Value> {
     rows.as_array().unwrap().clone()
 }
 
-/// `USER VERB GROUP RESOURCE NAMESPACE/NAME CODE` of each record, in order.
+/// Returns the audit records in order, each formatted as `USER VERB GROUP RESOURCE NAMESPACE/NAME CODE`.
 async fn audit_log(hub: &TestHub) -> Vec<String> {
     let sql = "SELECT \"user\" || ' ' || verb || ' ' || api_group || ' ' || resource || ' ' || namespace || '/' || name || ' '
         || code AS line FROM audit ORDER BY sequence";
     query_rows(hub, sql).await.iter().map(|row| row["line"].as_str().unwrap().to_owned()).collect()
 }
 
-/// Waits until a record is there.
+/// Waits until the audit log has a record that `audit_log` formats as `line`.
 async fn recorded(hub: &TestHub, line: &str) {
     let found = async || audit_log(hub).await.contains(&line.to_owned()).then_some(());
     let waited = tokio::time::timeout(LIMIT, eventually(line, found)).await;

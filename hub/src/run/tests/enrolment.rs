@@ -119,7 +119,7 @@ async fn expired_altered_unknown_or_mismatched_token_is_rejected() {
     let good = hub.token("alpha").await;
     assert_eq!(refusal(&hub, &good, "beta").await, Code::PermissionDenied);
     assert_eq!(refusal(&hub, &good[1..], "alpha").await, Code::InvalidArgument);
-    // The parts are: fluvial, id, secret, pin.
+    // A join token has four parts, separated by dots: the prefix `fluvial`, the id, the secret and the CA's pin.
     let part = |at: usize| good.split('.').nth(at).unwrap().to_owned();
     let flipped = |text: &str| text.chars().map(|c| if c == '0' { '1' } else { '0' }).collect::<String>();
     let other_id = good.replacen(&part(1), &format!("t{}", flipped(&part(1)[1..])), 1);
@@ -127,7 +127,7 @@ async fn expired_altered_unknown_or_mismatched_token_is_rejected() {
     let other_secret =
         good.replacen(&part(2), &part(2).chars().rev().collect::<String>().replace(['w', '8', '4', '0'], "A"), 1);
     let refused = refusal(&hub, &other_secret, "alpha").await;
-    // After reversal, the last character may have invalid trailing bits.
+    // The reversed secret may not be valid base64, so the hub may refuse it as malformed instead of as wrong.
     assert!(matches!(refused, Code::Unauthenticated | Code::InvalidArgument), "{refused:?}");
 
     assert!(hub.hub.objects().list::<Cluster>(Consistency::Linearizable).await.unwrap().is_empty());

@@ -95,12 +95,12 @@ impl TestHub {
         self.hub.address().to_string()
     }
 
-    /// TLS as `identity`, with a certificate that is made now.
+    /// Returns a TLS client configuration with a new certificate for `identity`, valid for a day.
     pub(super) fn tls(&self, identity: Option<&Identity>, alpn: &'static [u8]) -> Arc<ClientConfig> {
         self.tls_for(identity, alpn, Duration::from_secs(24 * 3600))
     }
 
-    /// The same, with a certificate that is good for `life`.
+    /// Returns a TLS client configuration with a new certificate for `identity`, valid for `life`.
     pub(super) fn tls_for(
         &self,
         identity: Option<&Identity>,
@@ -133,7 +133,7 @@ impl TestHub {
         self.rest_with(identity, method, path, body, &[]).await
     }
 
-    /// The same, with headers beside the usual ones.
+    /// Makes a REST call as `identity`, with additional request headers.
     pub(super) async fn rest_with(
         &self,
         identity: Option<&Identity>,

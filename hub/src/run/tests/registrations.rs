@@ -60,7 +60,7 @@ impl Agent {
     }
 }
 
-/// The clusters whose agents register datasets, and another one.
+/// Creates the clusters `alpha`, `beta` and `gamma` for the registration tests.
 async fn clusters(hub: &TestHub) {
     for name in ["alpha", "beta", "gamma"] {
         let cluster = Cluster::new("", name, ClusterSpec::default());
@@ -124,7 +124,7 @@ async fn cluster_cannot_take_over_a_user_created_dataset() {
     let hub = TestHub::start().await;
     let mut agent = Agent::new(&hub, "alpha");
     assert_eq!(agent.offer("other", "one").await.unwrap(), "other");
-    // The label does not confer ownership.
+    // A user's Dataset that merely has the label of the cluster `alpha` does not thereby belong to that cluster.
     let own = json!({
         "apiVersion": "data.fluid.io/v1alpha1", "kind": "Dataset",
         "metadata": { "name": "set", "labels": { CLUSTER_LABEL: "alpha" } },
@@ -227,7 +227,7 @@ async fn registered_load_is_created_once_and_deleted_on_deregistration() {
     assert_eq!(*bound, dataset(&hub, "set").await.unwrap().metadata.uid);
     alpha.operate(&offer).await.unwrap();
     assert_eq!(found().await.unwrap().metadata.uid, first.metadata.uid);
-    // Another cluster cannot touch it, even knowing its name.
+    // Another cluster can neither overwrite nor remove the operation, even if it knows the name.
     assert_eq!(beta.operate(&offer).await.unwrap_err().code(), Code::AlreadyExists);
     beta.keep(&[]).await;
     assert!(found().await.is_some());
@@ -253,7 +253,7 @@ async fn registered_load_is_created_once_and_deleted_on_deregistration() {
     hub.hub.shutdown().await;
 }
 
-/// A migration of the cluster's own dataset into a Storage.
+/// Returns the registration of a migration that copies the cluster's dataset `set` to the Storage `to`.
 fn migration(to: &str) -> OperationRegistration {
     let from =
         DataEnd { dataset: Some(DatasetRef { name: "set".into(), ..DatasetRef::default() }), ..DataEnd::default() };

@@ -38,7 +38,7 @@ fn start_planner(hub: &TestHub) -> DropGuard {
     cancel.drop_guard()
 }
 
-/// A certificate from a hub whose clock shows `now`.
+/// Issues a certificate for `identity` with the issuer's clock set to `now`.
 async fn issue(hub: &TestHub, identity: &Identity, now: Timestamp) -> Verified {
     let keys = Arc::new(Keys::open(DataDirectory::new(hub.directory.path())).unwrap());
     let issuer = Issuer { keys, objects: hub.hub.objects().clone(), clock: Arc::new(At(now)), lifetime: HOUR };
@@ -56,7 +56,8 @@ async fn alpha(hub: &TestHub) -> Option<Cluster> {
     hub.hub.objects().get("", "alpha", Consistency::Linearizable).await.unwrap().map(|stored| stored.object)
 }
 
-/// Lists the nodes `n0` to `n59`, more than one transaction revokes, and waits until the hub has dropped the entries.
+/// Asks to revoke the nodes `n0` to `n59`, which is more than one transaction handles, and waits until the hub has
+/// cleared the cluster's `revoked_nodes`.
 async fn remove_nodes(hub: &TestHub, requested: Timestamp) {
     let revoked_nodes = (0..60).map(|number| (format!("n{number}"), requested)).collect();
     let object = Cluster::new("", "alpha", ClusterSpec { revoked_nodes, ..ClusterSpec::default() });
@@ -72,7 +73,7 @@ async fn a_node_is_revoked_whatever_the_clocks_show_and_once_for_each_request() 
     let now = Timestamp::now();
     let usual = issue(&hub, &node("n9"), now).await;
     let ahead = issue(&hub, &node("n1"), now + HOUR).await;
-    // An earlier version revoked this node and kept the entry. The node has rejoined since.
+    // Simulate an earlier release that revoked node `n2` but left it in `revoked_nodes`. The node has rejoined since.
     hub.put(&revocation_key(&node("n2")), Revocation { before: now - HOUR }.to_bytes()).await;
     let spared = issue(&hub, &node("n2"), now).await;
     remove_nodes(&hub, now - HOUR).await;
@@ -128,7 +129,7 @@ async fn a_revoked_agent_is_cut_off_at_once_and_stays_out() {
     tokio::time::timeout(Duration::from_secs(5), cut).await.expect("the session should end immediately");
 
     let mut client = fluvial_proto::v1::agent_service_client::AgentServiceClient::new(old);
-    // Denied or disconnected, depending on the race with the connection's close.
+    // The call is either denied or disconnected, depending on whether the hub has closed the connection yet.
     assert!(client.session(futures::stream::empty()).await.is_err());
 
     // Newly issued certificates and other clusters are unaffected.

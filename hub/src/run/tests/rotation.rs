@@ -31,7 +31,7 @@ async fn request_rotation(hub: &TestHub, key: &str, request: Value) -> (StatusCo
     (status, String::from_utf8_lossy(&body).into_owned())
 }
 
-/// Waits until the next key is used.
+/// Waits until the rotation of `key` has switched to the new key (phase `Use`), and returns the status field `inUse`.
 async fn used(hub: &TestHub, key: &str) -> String {
     let found = eventually("the next key is used", || async {
         let state = state(hub, key).await;
@@ -50,7 +50,7 @@ async fn opened(hub: &TestHub, name: &str) -> (StatusCode, Value) {
     (status, value["data"]["v"].clone())
 }
 
-/// Waits until the agent is told to ask for another certificate.
+/// Waits until the agent receives the hub's request to renew its certificate.
 async fn wait_for_renew_request(agent: &mut Agent) {
     while !matches!(agent.next().await.unwrap(), ToAgent::RenewAfterMs(_)) {}
 }
@@ -66,7 +66,7 @@ async fn ca_rotation_prompts_renewal_and_invalidates_old_certificates() {
     let next = used(&hub, "authority").await;
     assert_ne!(next, former);
     wait_for_renew_request(&mut agent).await;
-    // An agent that connects with a certificate from the old CA is told immediately.
+    // An agent that connects with a certificate from the old CA is immediately asked to renew it.
     let mut late = Agent::connect(hub.channel(Some(&cluster("alpha"))), "i", 0, 0).await;
     wait_for_renew_request(&mut late).await;
     let (status, why) = request_rotation(&hub, "authority", json!({ "action": "finish" })).await;

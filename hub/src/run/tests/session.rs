@@ -211,7 +211,7 @@ async fn a_changed_secret_reaches_the_agents_that_use_it() {
 
     let changed = put_secret(&hub, "s3", "second").await;
     let mut second = agent.assign().await;
-    // The session resends the assignment if it hears of the Secret's creation late.
+    // The hub's session may send the same assignment again if it sees the Secret's creation late, so skip duplicates.
     while second == first {
         second = agent.assign().await;
     }
@@ -219,7 +219,7 @@ async fn a_changed_secret_reaches_the_agents_that_use_it() {
     assert_eq!(second.secrets["default/s3/password"], "second");
     drop(agent);
 
-    // Changed while the agent was away.
+    // A Secret that changed while the agent was disconnected reaches it on reconnection, without a full sync.
     let changed = put_secret(&hub, "s3", "third").await;
     let mut agent = Agent::connect(channel, "i", 1, cursor).await;
     assert!(!agent.welcome().await.full);
@@ -326,7 +326,7 @@ async fn heartbeats_are_answered_and_recorded() {
     hub.hub.shutdown().await;
 }
 
-/// A dataset of one directory with one file, its blocks pushed by its agent.
+/// Creates a dataset with one file in one directory, and uploads its manifest blocks as the agent `identity`.
 async fn dataset(hub: &TestHub, identity: &Identity, content: &[u8]) {
     let mut blocks = Vec::new();
     let mut builder = TreeBuilder::new(|hash: BlockHash, data: Vec<u8>| {

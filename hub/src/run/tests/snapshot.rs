@@ -122,7 +122,7 @@ async fn restored_hub_has_all_data_at_higher_revisions_with_new_ids() {
     hub.put("/registry/extra", b"by another version".to_vec()).await;
     hub.put(&dataset.key(), serde_json::to_vec(&dataset).unwrap()).await;
     let put = |number| Op::Put { key: format!("/registry/many/{number}"), value: b"{}".to_vec() };
-    // More than two pages of a listing.
+    // Write 600 keys, so that the snapshot has to list more than two pages of the store.
     for some in [0..300, 300..600] {
         let txn = Txn { compares: Vec::new(), ops: some.map(put).collect(), audit: Vec::new() };
         hub.hub.store().txn(txn).await.unwrap();
@@ -164,7 +164,7 @@ async fn restored_hub_has_all_data_at_higher_revisions_with_new_ids() {
     for block in blocks {
         assert!(kept.get_local(block).await.unwrap().is_some(), "{block} is missing");
     }
-    // Existing watchers must relist.
+    // A watch that resumes from a revision before the restore is refused, so its client must list again.
     let watch = format!("{secrets}?watch=true&resourceVersion={}", since.0);
     let (status, body) = new.rest(Some(&user()), "GET", &watch, Value::Null).await;
     let received: Value = serde_json::from_slice(&body).unwrap();
@@ -269,7 +269,8 @@ async fn failed_restore_leaves_nothing_behind() {
     assert_eq!(std::fs::read_dir(&place).unwrap().count(), 1);
 }
 
-/// `FLUVIAL_DATASETS=100000 cargo test --release -p fluvial-hub -- --nocapture many_datasets`: prints one JSON line.
+/// Restores a snapshot of 1,000 datasets and prints measurements as one JSON line. For more datasets, run
+/// `FLUVIAL_DATASETS=100000 cargo test --release -p fluvial-hub -- --nocapture many_datasets`.
 #[tokio::test(flavor = "multi_thread")]
 async fn many_datasets_are_restored_and_all_are_there() {
     let datasets: u64 = std::env::var("FLUVIAL_DATASETS").map_or(1_000, |text| text.parse().unwrap());

@@ -1,4 +1,4 @@
-//! A Secret that a hub with a damaged key has written.
+//! Tests how a hub handles a Secret that it cannot decrypt, because a hub with a damaged key wrote it.
 
 use axum::http::StatusCode;
 use serde_json::{Value, json};

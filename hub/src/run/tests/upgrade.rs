@@ -18,7 +18,7 @@ use super::fixture::{TestHub, eventually, user};
 use crate::blocks::Blocks;
 use crate::run::{Hub, HubConfig};
 
-/// Made by `hub/fixtures/make-data-directory N`.
+/// The data directory formats that have an archive in `hub/fixtures`. `hub/fixtures/make-data-directory N` makes one.
 const FORMATS: &[u32] = &[1];
 
 fn unpacked(format: u32) -> TempDir {
@@ -49,7 +49,8 @@ async fn every_older_data_directory_format_opens_intact() {
         let link = get("/apis/fluvial.io/v1alpha1/links/wan").await;
         assert_eq!(link["spec"]["bandwidthBytesPerSecond"], 30_000_000);
         assert_eq!(get("/apis/fluvial.io/v1alpha1/jointokens").await["items"].as_array().unwrap().len(), 1);
-        // The history is there too: every value that the link ever had.
+        // The store's history has survived too: a watch from revision 0 returns every value that the Link object ever
+        // had.
         let store = hub.hub.store();
         let mut watch = store.watch("/registry/fluvial.io/links/", Revision(0)).await.unwrap();
         let mut seen = Vec::new();

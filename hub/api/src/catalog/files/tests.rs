@@ -1,4 +1,4 @@
-//! The file tables over a real store. Work is measured in blocks read.
+//! Tests the SQL tables that list datasets' files, over a real store. Cost is measured in manifest blocks read.
 
 use std::collections::{BTreeMap, HashMap};
 use std::convert::Infallible;
@@ -21,7 +21,7 @@ use super::indexer::Indexer;
 use crate::catalog::{Format, Limits, QueryEngine, QueryError, RowFilter};
 use crate::tests::harness::{Catalog, TIMEOUT};
 
-/// Paths and sizes. Files of one size have one digest.
+/// A list of files as paths and sizes. In these tests, files of the same size have the same digest.
 type Files = Vec<(String, u64)>;
 
 fn digest(size: u64) -> Digest {
@@ -32,7 +32,7 @@ fn files(list: &[(&str, u64)]) -> Files {
     list.iter().map(|(path, size)| ((*path).to_owned(), *size)).collect()
 }
 
-/// Half in one directory of several pages, half in a hundred directories.
+/// Returns 10,000 files: half in one directory that spans several manifest pages, and half in a hundred small ones.
 fn many() -> Files {
     (0..10_000).map(|n| (format!("{}/img_{n:05}.jpg", if n < 5000 { 0 } else { n / 50 }), n)).collect()
 }
@@ -80,7 +80,7 @@ impl Fleet {
         builder.finish().unwrap().root.to_string()
     }
 
-    /// Adds a version with the tag `vNUMBER`, and returns its root.
+    /// Adds a version with `files` to `dataset`, tagged `v1`, `v2` and so on, and returns its manifest's root hash.
     async fn push(&mut self, dataset: &str, files: &Files, digested: bool) -> String {
         let root = self.manifest(files, digested);
         let aliases = Vec::from_iter(digested.then(|| self.manifest(files, false)));
@@ -99,12 +99,12 @@ impl Fleet {
         self.store.txn(Txn { ops: vec![op], ..Txn::default() }).await.unwrap();
     }
 
-    /// The blocks read since the last call.
+    /// Returns how many manifest blocks were read since the last call.
     fn reads(&self) -> usize {
         self.reads.swap(0, Ordering::SeqCst)
     }
 
-    /// Updates the index, and returns the blocks read for that.
+    /// Updates the file index, and returns how many manifest blocks the update read.
     fn catch_up(&mut self) -> usize {
         self.reads();
         self.indexer.pass(&AtomicBool::new(false)).unwrap();
@@ -117,7 +117,7 @@ impl Fleet {
             .map(|table| db.query_row(&format!("SELECT count(*) FROM {table}"), [], |row| row.get(0)).unwrap())
     }
 
-    /// The sorted rows as CSV, separated by spaces.
+    /// Runs a query and returns its rows as CSV lines, sorted and joined with spaces.
     async fn ask(&self, sql: &str) -> Result<String, QueryError> {
         let text = String::from_utf8(self.engine.query(sql, Format::Csv, &RowFilter::All).await?.bytes).unwrap();
         let mut rows: Vec<&str> = text.lines().skip(1).collect();

@@ -107,7 +107,8 @@ fn tampering_with_pieces_header_or_footer_is_detected() {
     let piece = 4 + PIECE + TAG;
     let without_second = resealed([&bytes[..first + piece], &bytes[first + 2 * piece..]].concat());
     assert!(matches!(read(&without_second, &sealed.1), Err(SnapshotError::Damaged { .. })));
-    // Truncated at a piece boundary, with the footer and a valid checksum.
+    // Truncate the snapshot between two pieces, but keep its footer and recompute its checksum. Reading must still
+    // fail.
     let tail = bytes.len() - DIGEST - 4 - footer_length(&bytes) - 4;
     let short = resealed([&bytes[..first + piece], &bytes[tail..]].concat());
     assert!(read(&short, &sealed.1).is_err());

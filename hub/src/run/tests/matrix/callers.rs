@@ -100,7 +100,7 @@ pub(super) struct Callers {
 }
 
 impl Callers {
-    /// A hub that knows `alpha` and `beta`, has removed `gone` and hub 9.
+    /// Starts a hub that has the clusters `alpha` and `beta`, and from which the cluster `gone` and hub 9 were removed.
     pub(super) async fn new() -> Self {
         let hub = TestHub::start().await;
         for name in ["alpha", "beta"] {
@@ -128,7 +128,7 @@ impl Callers {
         callers
     }
 
-    /// A connection as `who`, which may end at any time.
+    /// Opens an HTTP/2 connection as `who`, or returns `None` if that fails. The hub may still close it at any time.
     pub(super) async fn connect(&self, who: TestIdentity) -> Option<SendRequest<Body>> {
         let stream = dial(&self.hub.address(), self.tls[&who].clone()).await.ok()?;
         let (sender, connection) = http2::handshake(TokioExecutor::new(), TokioIo::new(stream)).await.ok()?;
@@ -137,7 +137,7 @@ impl Callers {
         Some(sender)
     }
 
-    /// Calls as `who`. Waits only for the response headers, except for gRPC.
+    /// Sends a request as `who`. For gRPC it reads the whole response, and otherwise only the headers.
     pub(super) async fn call(
         &self,
         sender: &mut Option<SendRequest<Body>>,

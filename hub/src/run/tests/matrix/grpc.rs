@@ -21,7 +21,7 @@ const NODES: &[TestIdentity] = &[TestIdentity::Node];
 const HUBS: &[TestIdentity] = &[TestIdentity::Hub];
 const NONE: &[TestIdentity] = &[];
 
-/// Method, allowed identities, and the service's own response.
+/// One row for each gRPC method: its name, the identities that may call it, and the status that an empty request gets.
 const LINES: &[(&str, &[TestIdentity], Code)] = &[
     ("JoinService/Join", ANYONE, Code::InvalidArgument),
     ("AgentService/Session", AGENTS, Code::InvalidArgument),

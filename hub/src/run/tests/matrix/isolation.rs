@@ -35,7 +35,8 @@ async fn messages_until_synced(agent: &mut Agent, at: u64) -> BTreeMap<String, V
     }
 }
 
-/// Alpha with an assignment and its secret.
+/// Registers the clusters `alpha` and `beta`, and gives `alpha` an assignment that uses a Secret. Returns the
+/// assignment's id and revision.
 async fn alpha(hub: &TestHub) -> (String, u64) {
     register(hub, "alpha").await;
     register(hub, "beta").await;
@@ -43,7 +44,7 @@ async fn alpha(hub: &TestHub) -> (String, u64) {
     assign(hub, "alpha", "one", Some("of-alpha")).await
 }
 
-/// Gives beta several assignments, one named like alpha's. Returns the last revision.
+/// Gives the cluster `beta` several assignments, one named like `alpha`'s. Returns the last write's revision.
 async fn beta(hub: &TestHub) -> u64 {
     put_secret(hub, "of-beta", "beta's password").await;
     let mut last = 0;

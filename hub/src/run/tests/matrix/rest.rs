@@ -12,7 +12,7 @@ use crate::{api, hooks, routes};
 enum Open {
     /// Everybody: the response reveals only that the hub is up.
     Anyone,
-    /// Holders of the hook's token, which no caller here has.
+    /// Callers with the token of the bucket notification hook. No identity in this test has that token.
     Hook,
     /// Every user.
     Users,
@@ -194,7 +194,7 @@ const LINES: &[Line] = &[
     ("GET", "/apis/fluvial.io/v1alpha1/nothing", "/apis/{*rest}", Open::Users, 404),
 ];
 
-/// A kind by its resource, who writes it, and whether users delete it.
+/// Who may write each kind, by the kind's resource name.
 const EXPECTED_WRITERS: &[(&str, Writer)] = &[
     ("namespaces", Writer::Users),
     ("secrets", Writer::Users),
@@ -245,7 +245,7 @@ const EXPECTED_WRITERS: &[(&str, Writer)] = &[
 enum Writer {
     Users,
     Hub,
-    /// The hub; users may delete them.
+    /// Only the hub writes these objects, but users may delete them.
     HubButDelete,
 }
 
@@ -334,7 +334,7 @@ fn calls(kind: &fluvial_model::resource::Kind, writer: Writer) -> Vec<(&'static 
 fn expected(who: TestIdentity, open: Open, administrator: u16) -> Outcome {
     let code = match (who, open) {
         (TestIdentity::Foreign | TestIdentity::Expired, _) => return Outcome::ConnectionRefused,
-        // A revoked identity is only ever told that it is revoked.
+        // A revoked identity gets 403 on every route, even on those that are open to anyone.
         (TestIdentity::Revoked | TestIdentity::RemovedHub, _) => 403,
         (_, Open::Anyone | Open::Hook)
         | (TestIdentity::Administrator, _)
@@ -372,7 +372,7 @@ async fn every_kind_and_route_admits_only_its_allowed_callers() {
     }
     let mut wrong = Vec::new();
     for who in TestIdentity::ALL {
-        // Identities that fail the handshake never send a path.
+        // An identity that fails the TLS handshake never gets to send a path, so one call is enough for it.
         let calls = if who.fails_handshake() { &all[..1] } else { &all[..] };
         check(&callers, who, calls, &mut wrong).await;
     }
