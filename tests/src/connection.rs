@@ -37,7 +37,7 @@ pub enum Protocol {
     Http2,
 }
 
-/// A request to either side.
+/// An HTTP request, which a benchmark can send to Fluvial or to the system that it is compared with.
 #[derive(Debug, Clone)]
 pub struct Call {
     pub method: Method,
@@ -46,7 +46,7 @@ pub struct Call {
     pub body: Bytes,
 }
 
-/// A response.
+/// An HTTP response whose body has been read in full.
 #[derive(Debug)]
 pub struct Reply {
     pub status: StatusCode,
@@ -128,7 +128,7 @@ impl Connection {
         tls.alpn_protocols = vec![alpn.to_vec()];
         let name = ServerName::try_from(host.to_owned())?;
         let io = TokioIo::new(TlsConnector::from(Arc::new(tls)).connect(name, tcp).await?);
-        // Connection errors surface through the in-flight call.
+        // The driver task ignores connection errors, because the request in flight reports them too.
         let (sender, driver) = match protocol {
             Protocol::Http1 => {
                 let (sender, driver) = http1::handshake(io).await?;

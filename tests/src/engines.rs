@@ -15,7 +15,7 @@ pub fn home(program: &str) -> PathBuf {
     installed.with_file_name("").canonicalize().expect("the program should be installed")
 }
 
-/// The options that enable every engine, and the profiles in `deploy/engines`.
+/// Returns the agent options that enable every external cache engine and the profiles in `deploy/engines`.
 pub fn agent_arguments() -> Vec<String> {
     let programs =
         [("juicefs=", bed_bin("juicefs")), ("vineyard=", bed_bin("vineyardd")), ("alluxio=", home("alluxio"))];
@@ -23,32 +23,33 @@ pub fn agent_arguments() -> Vec<String> {
     all.map(|(name, path)| format!("--engine={name}{}", path.display())).collect()
 }
 
-/// A `$PATH` with the programs that profiles and Vineyard start by name.
+/// Returns `$PATH` with the test bed's programs in front, because engines start `rclone` and `etcd` by name.
 pub fn search_path() -> String {
     let [bed, _] = ["rclone", "etcd"].map(bed_bin);
     format!("{}:{}", bed.with_file_name("").display(), std::env::var("PATH").unwrap_or_default())
 }
 
-/// An object of Fluid's API group.
+/// Builds a manifest in Fluid's API group, `data.fluid.io`.
 pub fn object(kind: &str, name: &str, spec: &Value) -> Value {
     json!({ "apiVersion": "data.fluid.io/v1alpha1", "kind": kind, "metadata": { "name": name }, "spec": spec })
 }
 
-/// The Secret `keys`, with the store's keys and any other values.
+/// Builds the Secret `keys`, which holds MinIO's access key and secret key, and the entries of `others`.
 pub fn secret(minio: &Minio, others: &[(&str, &str)]) -> Value {
     let keys = [("id", minio.access_key.as_str()), ("key", &minio.secret_key)];
     let values: Value = keys.iter().chain(others).copied().collect();
     json!({ "apiVersion": "v1", "kind": "Secret", "metadata": { "name": "keys" }, "stringData": values })
 }
 
-/// A mount at the dataset's root. `secrets` maps options to keys of [`secret`].
+/// Builds a Dataset's `mounts` entry at the dataset's root. Each pair in `secrets` names an option, and the key in
+/// [`secret`] that holds its value.
 pub fn mount(mount_point: &str, options: &Value, secrets: &[(&str, &str)]) -> Value {
     let option = |(name, key): &(&str, &str)| json!({ "name": name, "valueFrom": { "secretKeyRef": { "name": "keys", "key": key } } });
     let secrets: Vec<_> = secrets.iter().map(option).collect();
     json!({ "mountPoint": mount_point, "path": "/", "options": options, "encryptOptions": secrets })
 }
 
-/// A mount of `BUCKET/PREFIX`.
+/// Builds a Dataset's `mounts` entry for a location in MinIO, given as `BUCKET/PREFIX`.
 pub fn s3_mount(minio: &Minio, location: &str) -> Value {
     let secrets = [("access_key_id", "id"), ("secret_access_key", "key")];
     mount(&format!("s3://{location}"), &json!({ "endpoint": minio.endpoint }), &secrets)
@@ -67,7 +68,7 @@ pub fn processes(directory: &Path) -> Vec<u32> {
     inside.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect()
 }
 
-/// The mount of the only engine that runs below a directory.
+/// Returns the mount point of a cache engine's own file system. Only one engine may be running below `directory`.
 pub fn own_mount(directory: &Path) -> Option<PathBuf> {
     let table = fs::read_to_string("/proc/self/mountinfo").expect("failed to read mountinfo");
     let mut points = table.lines().filter_map(|line| line.split(' ').nth(4)).map(PathBuf::from);

@@ -15,7 +15,7 @@ use crate::wait::wait_for;
 
 const CLIENTS: usize = 9;
 const REGISTERS: usize = 3;
-/// The number of writes that demonstrates progress.
+/// How many writes must be acknowledged to show that the hubs are making progress.
 const SOME: u64 = 60;
 
 /// Waits for `SOME` more acknowledged writes.
@@ -63,7 +63,8 @@ pub fn under_fault_at(
     record_figures(&figures(&proof, seed, &outcome));
 }
 
-/// Waits until all running hubs have the same register values.
+/// Waits until all running hubs have the same values in the registers, which are the Links that the test's clients
+/// write.
 #[track_caller]
 pub fn agree(federation: &Federation) {
     wait_for(DEADLINE, "the hubs to agree", || {
@@ -73,7 +74,7 @@ pub fn agree(federation: &Federation) {
     });
 }
 
-/// The registers as one hub has them.
+/// Returns the metadata and spec of each Link as one hub has them. The test's clients use Links as registers.
 fn registers(federation: &Federation, hub: usize) -> Result<String, String> {
     let list = federation.read_on(hub, "/apis/fluvial.io/v1alpha1/links")?;
     let list: Value = serde_json::from_str(&list).map_err(|error| error.to_string())?;
@@ -81,8 +82,8 @@ fn registers(federation: &Federation, hub: usize) -> Result<String, String> {
     Ok(items.map(|item| format!("{} {}\n", item["metadata"], item["spec"])).collect())
 }
 
-/// The statistics of one test, as JSON. `lost` and `stale` are always 0, since the history check would have failed
-/// otherwise.
+/// Returns the statistics of one test as JSON. The counts of lost writes and stale reads are always 0, since the
+/// history check would have failed otherwise.
 fn figures(proof: &str, seed: Option<u64>, outcome: &Outcome) -> Value {
     let mut outages: Vec<u64> = outcome.outages.iter().filter_map(|gap| gap.as_millis().try_into().ok()).collect();
     outages.sort_unstable();

@@ -1,5 +1,5 @@
-//! A federation for one test, run as its users run it: the `fluvial` binary in processes of its own, killed by SIGKILL
-//! when a test says so and when it ends.
+//! Runs a federation (hubs and member clusters) for one test, as processes of the real `fluvial` binary. They are
+//! killed with SIGKILL on request, and when the test ends.
 //!
 //! [`Federation`] runs hubs and members as separate processes, each of which can be killed and started again. [`Up`]
 //! runs all of them in one process. Both use a temporary directory with one log per process, whose last lines are shown
@@ -32,14 +32,14 @@ pub const HUBS: &str = "/apis/fluvial.io/v1alpha1/hubs";
 /// The timeout of one poll of a hub, which may be paused or partitioned.
 const POLL_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How the hub's API is reached.
+/// A client that reaches an API server through a kubeconfig.
 #[derive(Debug, Clone)]
 pub struct Api {
     /// The administrator's kubeconfig.
     pub kubeconfig: PathBuf,
 }
 
-/// `fluvial up` in one process.
+/// A running `fluvial up`, which has all hubs and members in one process.
 #[derive(Debug)]
 pub struct Up {
     folder: TempDir,
@@ -47,12 +47,12 @@ pub struct Up {
     process: Option<Process>,
     /// Variables that are added to the process's environment from the next [`Up::run`] on.
     pub environment: Vec<(String, String)>,
-    /// The JSON line printed on readiness.
+    /// The JSON line that `fluvial up` prints when it is ready.
     pub ready: Value,
     pub api: Api,
 }
 
-/// Hubs and members, each a process.
+/// A test fleet in which each hub and each member agent is a separate process.
 #[derive(Debug)]
 pub struct Federation {
     /// Running hubs by number, from 1.
@@ -326,7 +326,7 @@ impl Federation {
         federation
     }
 
-    /// A federation without hubs.
+    /// Creates a federation in which no hub has been started yet.
     fn new(
         (folder, disks, network): (TempDir, Vec<Disk>, Option<Network>),
         hub_arguments: &[&str],
@@ -368,7 +368,7 @@ impl Federation {
         wait_for(DEADLINE, "the hub to respond", || self.serves(number));
     }
 
-    /// Joins another hub, with the next number, without starting it.
+    /// Joins another hub without starting it, and returns its number.
     #[track_caller]
     pub fn join_hub(&mut self) -> usize {
         let number = self.urls.len() + 1;
@@ -413,7 +413,7 @@ impl Federation {
         });
     }
 
-    /// Joins another hub, with the next number, and starts it.
+    /// Joins another hub, starts it, and returns its number.
     #[track_caller]
     pub fn add_hub(&mut self) -> usize {
         let number = self.urls.len() + 1;
@@ -429,7 +429,7 @@ impl Federation {
         record["nodeId"].as_u64().expect("hub.json should have a nodeId")
     }
 
-    /// Removes a hub from the federation through hub `at`.
+    /// Removes the hub `number` from the federation, by sending the request to the hub `at`.
     ///
     /// # Errors
     /// The command's stderr.
@@ -452,7 +452,7 @@ impl Federation {
             .to_owned()
     }
 
-    /// Joins a member, using its data directory.
+    /// Runs `member join` with the data directory of the member `name`. It does not start the agent.
     ///
     /// # Errors
     /// The command's stderr.
@@ -470,7 +470,7 @@ impl Federation {
         self.api.kubectl(&[&["--server", &self.urls[hub - 1]], arguments].concat())
     }
 
-    /// Like [`Api::read`], from one hub.
+    /// Like [`Api::read`], but sends the request to the hub with this number.
     ///
     /// # Errors
     /// The response's status and body, or why there was no response within two seconds.
@@ -653,7 +653,7 @@ impl Federation {
         disk.unwrap_or(self.folder.path()).join(format!("hub-{number}"))
     }
 
-    /// Waits until an agent with this folder holds no file in its cache.
+    /// Waits until the cache in an agent's data directory holds no files.
     #[track_caller]
     pub fn until_cache_is_empty(data_dir: &Path) {
         let objects = data_dir.join("cache/objects");

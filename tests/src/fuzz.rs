@@ -68,7 +68,8 @@ pub fn run(target: &str, corpus: &[&[u8]], parse: impl Fn(&[u8])) {
     eprintln!("{target}: {made} inputs, FLUVIAL_SEED={seed}");
 }
 
-/// Input `number` of a run: first the unchanged corpus, then mutations of it.
+/// Returns the fuzzer's input with this number. The first inputs are the corpus entries unchanged, and later ones are
+/// mutations of them.
 fn input(corpus: &[&[u8]], seed: u64, number: u64) -> Vec<u8> {
     let count = corpus.len() as u64;
     let pick = |at: u64| corpus[usize::try_from(at % count).expect("the index fits in usize")].to_vec();

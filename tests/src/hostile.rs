@@ -118,7 +118,7 @@ pub fn get(path: &str) -> Call {
 /// The HTTP/2 client preface and an empty SETTINGS frame.
 pub const HELLO: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
 
-/// Types of frames.
+/// The type codes of HTTP/2 frames.
 pub mod kind {
     pub const HEADERS: u8 = 1;
     pub const RESET: u8 = 3;
@@ -144,7 +144,8 @@ pub fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
 
 /// The headers of `GET /version`, in HPACK without a table or Huffman codes (RFC 7541).
 pub fn get_version() -> Vec<u8> {
-    // Indexed: GET, https. Literal names by index: :path (4) and :authority (1).
+    // 0x82 and 0x87 are the entries `:method: GET` and `:scheme: https` of HPACK's static table. The loop adds literal
+    // values for the names at index 4 (`:path`) and 1 (`:authority`).
     let mut block = vec![0x82, 0x87];
     for (index, value) in [(4_u8, "/version"), (1, "hub")] {
         block.extend([index, u8::try_from(value.len()).expect("the value length fits in u8")]);

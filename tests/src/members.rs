@@ -45,7 +45,7 @@ const SILENCE: Duration = Duration::from_secs(15);
 const OPENING: Duration = Duration::from_secs(10);
 /// A session that lasts this long resets the backoff.
 const STABLE_SESSION: Duration = Duration::from_secs(15);
-/// Outbound queue length.
+/// How many messages a simulated member can queue for the hub.
 const OUTBOUND: usize = 64;
 /// Reports are spread over this window, so that members do not all send at once.
 const FILLS_WITHIN: Duration = Duration::from_secs(5);
@@ -61,7 +61,7 @@ pub struct CertificateIssuer {
 }
 
 impl CertificateIssuer {
-    /// Reads the authority of a hub on this machine.
+    /// Reads the certificate authority from the data directory of a hub on this machine.
     pub fn of_hub(folder: &Path) -> Result<Self> {
         Ok(Self { authority: DataDirectory::new(folder).authority().context("reading the hub's authority")? })
     }
@@ -86,11 +86,11 @@ pub struct MemberStats {
     welcomes: AtomicUsize,
     /// Reports that a hub has stored.
     stored: AtomicUsize,
-    /// The substring that identifies the awaited assignment.
+    /// The text by which members recognize the assignment that the test is waiting for.
     marker: watch::Sender<String>,
     /// When each non-flapping member acknowledged the awaited assignment, in Unix microseconds.
     seen: Mutex<Vec<u64>>,
-    /// Whether flapping is enabled.
+    /// Whether flapping is enabled, which makes some members disconnect and reconnect repeatedly.
     flapping: AtomicBool,
 }
 
@@ -118,13 +118,14 @@ pub struct Count {
 }
 
 impl MemberStats {
-    /// From now on waits for assignments that contain `marker`.
+    /// Clears the recorded times, and from now on records when members acknowledge an assignment that contains
+    /// `marker`.
     pub fn expect(&self, marker: &str) {
         self.seen().clear();
         self.marker.send_replace(marker.to_owned());
     }
 
-    /// Enables or disables flapping.
+    /// Enables or disables flapping, which makes some members disconnect and reconnect repeatedly.
     pub fn flap(&self, whether: bool) {
         self.flapping.store(whether, Ordering::Relaxed);
     }
@@ -180,7 +181,7 @@ impl SimulatedStorage {
     }
 }
 
-/// One member.
+/// A simulated member agent, which keeps a session with a hub but does no real work.
 pub struct Member {
     pub cluster: String,
     pub tls: Arc<ClientConfig>,
@@ -193,7 +194,7 @@ pub struct Member {
     pub storage: Option<Arc<SimulatedStorage>>,
 }
 
-/// A session that a hub has welcomed.
+/// An open session, which the hub has accepted with its welcome message.
 pub struct Opened {
     pub out: mpsc::Sender<v1::AgentMessage>,
     pub inbound: Streaming<v1::HubMessage>,
@@ -458,7 +459,8 @@ pub fn name(number: usize) -> String {
     format!("m-{number:05}")
 }
 
-/// Creates the members in this range. Every tenth one can flap.
+/// Creates a simulated member for each number in the range. Every tenth one reconnects repeatedly while flapping is
+/// enabled.
 pub fn members(
     issuing: &CertificateIssuer,
     hubs: &[String],

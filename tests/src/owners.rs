@@ -1,4 +1,5 @@
-//! A volume with the private folders of two users, and a comparison of all that `rsync -a --numeric-ids` compares.
+//! Creates a volume with the private folders of two users, and compares trees by the attributes that `rsync -a
+//! --numeric-ids` preserves.
 
 use std::path::Path;
 use std::process::Command;

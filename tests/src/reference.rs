@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-/// The number of open-file slots.
+/// How many files a test can hold open at a time. Each open file occupies one numbered slot.
 pub const SLOTS: usize = 3;
 
 const ENOENT: i32 = 2;
@@ -26,11 +26,11 @@ pub enum Op {
     Create(Path),
     /// Opens a file, writes a run of one byte value (offset, length, value), and closes it.
     Write(Path, u64, usize, u8),
-    /// Appends.
+    /// Appends a run of one byte value (length, value) to a file.
     Append(Path, usize, u8),
-    /// Replaces the contents.
+    /// Replaces a file's contents by a run of one byte value (length, value), and creates the file if it is missing.
     Replace(Path, usize, u8),
-    /// Sets the size.
+    /// Sets the size of a file, in bytes.
     Truncate(Path, u64),
     /// Sets the permission bits of a file.
     Chmod(Path, u32),
@@ -42,7 +42,7 @@ pub enum Op {
     Link(Path),
     /// Opens a file into a slot, replacing the slot's previous file.
     Open(usize, Path),
-    /// Writes to a slot's open file.
+    /// Writes a run of one byte value to the file that is open in a slot (slot, offset, length, value).
     WriteOpen(usize, u64, usize, u8),
     /// Sets the size of a slot's open file.
     TruncateOpen(usize, u64),
@@ -75,7 +75,7 @@ struct File {
     mode: u32,
 }
 
-/// The file system.
+/// An in-memory file system, with which tests compare the behaviour of a real mount.
 #[derive(Debug, Clone, Default)]
 pub struct Reference {
     entries: BTreeMap<Path, Entry>,
@@ -84,7 +84,7 @@ pub struct Reference {
 }
 
 impl Reference {
-    /// All entries.
+    /// Returns the observable state of every entry, by its path.
     pub fn shown(&self) -> BTreeMap<Path, EntryState> {
         let shown = |entry: &Entry| match entry {
             Entry::File(file) => {

@@ -46,7 +46,7 @@ impl Api {
         self.fluvial(&line.split_whitespace().collect::<Vec<_>>()).unwrap_or_else(|error| panic!("{line}: {error}"))
     }
 
-    /// Creates a folder, and a Storage of `cluster` in it.
+    /// Creates a folder, and a Storage that keeps its data there and belongs to `cluster`.
     #[track_caller]
     pub fn path_storage(&self, name: &str, cluster: &str, folder: &Path) {
         std::fs::create_dir_all(folder).expect("failed to create a directory");
@@ -66,8 +66,8 @@ impl Api {
     pub fn s3_storage_at(&self, name: &str, cluster: &str, place: &str, minio: &Minio, endpoint: &str) {
         let uri = format!("s3://{place}");
         let mut arguments = vec!["storage", "create", name, "--uri", &uri, "--cluster", cluster, "--no-check"];
-        // Another endpoint is a proxy that counts requests. Make the hub's health checks rare, so that they are not
-        // counted.
+        // An endpoint other than MinIO's own is a proxy that counts requests. Make the hub's health checks rare, so
+        // that they are not counted.
         arguments.extend((endpoint != minio.endpoint).then_some("--check-every=1h"));
         self.fluvial_with(&arguments, &s3_options_at(minio, endpoint)).expect("failed to create the storage");
         self.until_checked(name);
@@ -79,8 +79,8 @@ impl Api {
         self.wait_until("storage", storage, "/status/conditions/0/status", |ready| ready != "Unknown");
     }
 
-    /// Waits until the Storage of each of a dataset's copies has the description of that copy's version. Descriptions
-    /// are written after a pass has ended.
+    /// Waits until each copy of a dataset has its description (the record of its version) in its Storage. Descriptions
+    /// are written in the background after a sync.
     #[track_caller]
     pub fn until_described(&self, dataset: &str) {
         let is_described = |home: &Value| {

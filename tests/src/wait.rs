@@ -9,7 +9,8 @@ use std::time::{Duration, Instant};
 
 /// Minimum poll interval: short relative to any wait, but long enough to spare the CPU.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
-/// Probes that spawn a program are expensive, so sleep up to this multiple of the probe's duration.
+/// The pause between polls is up to this multiple of the last poll's duration, because polls that start a program are
+/// expensive.
 const PROBE_BACKOFF_FACTOR: u32 = 4;
 /// A long wait polls less often: it also sleeps for at least this fraction of the time that it has waited.
 const ELAPSED_DIVISOR: u32 = 8;

@@ -17,7 +17,7 @@ use crate::federation::{Api, DEADLINE, Process};
 use crate::machines::network::Network;
 use crate::wait::wait_for;
 
-/// The control plane's machine number.
+/// The number of the test network's machine that runs the control plane.
 const SERVERS: usize = 1;
 const API_PORT: u16 = 6443;
 const SERVICES: &str = "10.0.0.0/24";
@@ -28,9 +28,9 @@ const REQUESTS_PER_SECOND: u32 = 2000;
 /// The node monitor grace period. Fake nodes send heartbeats only every ten minutes, and a timed-out node's pods never
 /// become ready again.
 const NODE_IDLE_TIMEOUT: &str = "1h";
-/// kwok's parallelism for fake nodes and their pods.
+/// How many fake nodes or pods the node simulator kwok handles in parallel.
 const AT_A_TIME: u32 = 16;
-/// Extra timeout per fake node.
+/// How much longer to wait for the fake nodes to be ready, for each node that is added.
 const TIMEOUT_PER_NODE: Duration = Duration::from_millis(20);
 
 /// A cluster, removed on drop. Drop its nodes first.
@@ -268,7 +268,7 @@ impl Cluster {
         node
     }
 
-    /// Adds a route on `machine` via another machine.
+    /// Adds a route on `machine` that sends packets for `addresses` through the machine `via`.
     #[track_caller]
     fn route(&self, machine: usize, addresses: &str, via: usize) {
         let mut command = self.network.command(machine, "ip");

@@ -9,11 +9,12 @@ use super::cluster::Cluster;
 use crate::federation::DEADLINE;
 use crate::wait::wait_for;
 
-/// Extra timeout per pod.
+/// How much longer to wait for the pods to be scheduled, for each pod that is created.
 const TIMEOUT_PER_POD: Duration = Duration::from_millis(200);
 
 impl Cluster {
-    /// Creates pods that mount a PVC, and counts them by node. `pods` is the count and the CPU request.
+    /// Creates pods that mount the PVC `claim`, and returns how many were scheduled on each node. `pods` is the number
+    /// of pods and the CPU request of each.
     #[track_caller]
     pub fn land(&self, name: &str, claim: &str, pods: (usize, &str), labels: &Value) -> BTreeMap<String, usize> {
         let (count, processors) = pods;

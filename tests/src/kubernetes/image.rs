@@ -153,7 +153,8 @@ impl Image {
         self.add_tree(&engines::home("alluxio").join("assembly"), "opt/alluxio/assembly");
     }
 
-    /// Adds a directory of this machine. Links are followed, and broken ones are skipped.
+    /// Copies a directory of the host into the image, at the path `at`. Links are followed, and broken ones are
+    /// skipped.
     #[track_caller]
     fn add_tree(&self, path: &Path, at: &str) {
         if path.is_file() {
@@ -174,7 +175,7 @@ impl Image {
         }
     }
 
-    /// Adds a file of this machine.
+    /// Copies a file of the host into the image, at the path `at`.
     #[track_caller]
     fn add(&self, file: &Path, at: &str) {
         let at = self.root.path().join(at);

@@ -42,7 +42,7 @@ pub struct Installation {
 }
 
 impl Installation {
-    /// Starts everything, without joining the cluster.
+    /// Starts the cluster, its node and the hub, but does not join the cluster to the hub.
     #[track_caller]
     pub fn prepare() -> Self {
         let mut cluster = Cluster::start();
@@ -87,7 +87,7 @@ impl Installation {
         self.cluster.apply(&grants.expect("failed to print the grants")).expect("failed to apply the grants");
     }
 
-    /// See [`Cluster::until_read_again`].
+    /// Waits until a reader pod has read its file again and logged `expected`. See [`Cluster::until_read_again`].
     #[track_caller]
     pub fn until_read_again(&self, pod: &str, expected: &str) {
         self.cluster.until_read_again(pod, expected, String::new);

@@ -24,8 +24,8 @@ pub struct Machine {
 }
 
 impl Machine {
-    /// Starts a machine with its script and log in `folder`. `unshare` is that command in the machine's network
-    /// namespace; `setup` is a startup script and its arguments.
+    /// Starts a machine, and keeps its script and log in `folder`. `unshare` must run `unshare` in the machine's
+    /// network namespace. `setup` is a startup script and its arguments.
     #[track_caller]
     pub fn start(mut unshare: Command, folder: &Path, setup: &[&Path]) -> Self {
         let script = folder.join("machine.sh");

@@ -44,7 +44,7 @@ impl Cluster {
 }
 
 impl Member {
-    /// Starts everything. The cluster joins as `k`.
+    /// Starts the cluster, its node, the hub and the agent. The cluster joins under the name `k`.
     #[track_caller]
     pub fn start() -> Self {
         let mut cluster = Cluster::start();
@@ -77,14 +77,14 @@ impl Member {
         self.federation.log("member-k")
     }
 
-    /// See [`Cluster::until_read_again`].
+    /// Waits until a reader pod has read its file again and logged `expected`. See [`Cluster::until_read_again`].
     #[track_caller]
     pub fn until_read_again(&self, pod: &str, expected: &str) {
         self.cluster.until_read_again(pod, expected, || [self.node.logs(), self.log()].join("\n"));
     }
 
-    /// The node's mount process ids and its number of dataset mounts. Counts only the kubelet's, since the mount table
-    /// may include those of concurrent tests.
+    /// Returns the ids of the node's mount processes, and the number of dataset mounts. Only the kubelet's mounts
+    /// count, since the mount table may include those of concurrent tests.
     pub fn mounts(&self) -> (Vec<String>, usize) {
         let run = |program: &str, arguments: &[&str]| {
             let output =

@@ -61,7 +61,7 @@ fn folders_of(group: &str) -> Vec<PathBuf> {
     hierarchies.map(|entry| entry.path()).filter(|path| path.is_dir()).map(|path| path.join(group)).collect()
 }
 
-/// Removes a control group and those below it, as far as they have no processes.
+/// Removes a control group and those below it. A group that still has processes cannot be removed.
 fn remove_group(folder: &Path) -> std::io::Result<()> {
     for entry in std::fs::read_dir(folder)? {
         let path = entry?.path();
@@ -126,7 +126,7 @@ fn proxy_settings(name: &str, folder: &Path) -> Value {
 }
 
 impl Node {
-    /// Starts a node. `unshare` is that command in the node's network namespace.
+    /// Starts a node. The command `unshare` must run the program `unshare` in the node's network namespace.
     #[track_caller]
     pub(super) fn start(plan: Plan<'_>, unshare: Command) -> Self {
         let folder =

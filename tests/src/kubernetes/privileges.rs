@@ -11,7 +11,7 @@ use super::cluster::Cluster;
 /// A verb and a resource with its group, such as `patch datasets.data.fluid.io/status`.
 type Privilege = String;
 
-/// The privileges that requests used, by outcome.
+/// The RBAC privileges that API requests used, grouped by whether the request was allowed.
 #[derive(Debug, Default)]
 pub struct Requests {
     pub allowed: BTreeSet<Privilege>,
@@ -39,7 +39,7 @@ fn texts(value: &Value) -> impl Iterator<Item = &str> {
     value.as_array().into_iter().flatten().filter_map(Value::as_str)
 }
 
-/// All that the rules of a Role or ClusterRole allow.
+/// Returns every privilege that the rules of a Role or ClusterRole allow.
 pub fn granted(role: &Value) -> BTreeSet<Privilege> {
     let mut granted = BTreeSet::new();
     for rule in role["rules"].as_array().into_iter().flatten() {
@@ -58,7 +58,7 @@ impl Cluster {
         self.file(AUDITED).into()
     }
 
-    /// How many requests of [`Cluster::audited`] have been answered so far.
+    /// Returns how many requests the API server has answered for the kubeconfig [`Cluster::audited`].
     #[track_caller]
     pub fn audited_requests(&self) -> usize {
         self.audit_log().lines().filter(|line| line.contains("\"username\":\"audited\"")).count()

@@ -15,7 +15,7 @@ use crate::servers::minio::Minio;
 /// The machine number of a cluster's first node.
 const NODE: usize = 2;
 
-/// One of the two clusters, without Fluvial.
+/// One of a test's two Kubernetes clusters, with its node and S3 server. Fluvial is not installed in it.
 pub struct Site {
     _balancer: Balancer,
     /// The S3 server that only this cluster reaches.
@@ -24,7 +24,7 @@ pub struct Site {
     pub cluster: Cluster,
 }
 
-/// A site that cannot reach the other one for as long as this lives.
+/// A guard that cuts the network between the two clusters until it is dropped.
 pub struct Cut<'a>(&'a Site);
 
 impl Drop for Cut<'_> {

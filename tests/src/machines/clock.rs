@@ -44,7 +44,8 @@ impl Clock {
         vec![("LD_PRELOAD".into(), text(&self.library)), ("FLUVIAL_TEST_CLOCK".into(), text(&self.path))]
     }
 
-    /// Like [`Self::environment`], for a process that is to take every shift for time that has really passed.
+    /// Like [`Self::environment`], but the process trusts each shift immediately, instead of first treating it as a
+    /// possible clock fault.
     pub fn trusted_environment(&self) -> Vec<(String, String)> {
         [self.environment(), vec![("FLUVIAL_CLOCK_SETTLE_SECONDS".into(), "0".into())]].concat()
     }

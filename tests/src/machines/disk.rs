@@ -46,8 +46,8 @@ impl Disk {
         disk
     }
 
-    /// Mounts the disk on its directory, a shared mount, so that unmounts propagate to other mount namespaces. Any
-    /// remaining copy would keep the shut-down file system alive.
+    /// Mounts the disk on its directory. That directory is a shared mount, so an unmount reaches other mount namespaces
+    /// too. A mount left there would keep the file system alive after a power cut.
     #[track_caller]
     fn mount(&self) {
         run(Command::new("mount").args(["-o", "loop"]).args([&self.image, &self.directory]));
@@ -119,8 +119,8 @@ impl Disk {
         self.start_again_without(|| ());
     }
 
-    /// Like `start_again`, calling `end` to kill the disk's users. It is called repeatedly, since new ones may be
-    /// starting.
+    /// Like `start_again`, but calls `end` to kill the processes that use the disk. `end` is called repeatedly, since
+    /// new processes may be starting.
     #[track_caller]
     pub fn start_again_without(&self, end: impl Fn()) {
         wait_for(UNMOUNT_DEADLINE, "the disk to be no longer in use", || {

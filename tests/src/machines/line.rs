@@ -59,7 +59,7 @@ struct Counters {
     is_cut: AtomicBool,
 }
 
-/// The proxy; ends with its connections when dropped.
+/// A TCP proxy that simulates a long-distance line. Dropping it stops it and closes its connections.
 #[derive(Debug)]
 pub struct Line {
     server: ServerThread,
@@ -102,22 +102,22 @@ impl Line {
         self.server.address.port()
     }
 
-    /// `HOST:PORT`.
+    /// Returns the address on which the line listens, as `HOST:PORT`.
     pub fn address(&self) -> String {
         self.server.address.to_string()
     }
 
-    /// `http://HOST:PORT`.
+    /// Returns the address on which the line listens, as `http://HOST:PORT`.
     pub fn endpoint(&self) -> String {
         format!("http://{}", self.server.address)
     }
 
-    /// Drops everything from now on, without closing any connection.
+    /// Discards all traffic from now on, without closing any connection.
     pub fn cut(&self) {
         self.counters.is_cut.store(true, Ordering::Relaxed);
     }
 
-    /// Returns and resets the counts.
+    /// Returns the counts of connections and bytes, and resets them.
     pub fn take_traffic(&self) -> Traffic {
         let Counters { connections, to_server, to_client, .. } = &*self.counters;
         let [connections, bytes_to_server, bytes_to_client] =

@@ -13,10 +13,10 @@ use crate::output::stdout_of;
 const PROCESSES: u32 = 64 * 256;
 /// The machine number that is reserved for a network's public address.
 const PUBLIC: usize = 249;
-/// Networks that this process has made.
+/// How many networks this process has created.
 static MADE: AtomicU32 = AtomicU32::new(0);
 
-/// The network; gone when dropped, with every connection on it.
+/// A test's virtual network. Dropping it removes the network and every connection on it.
 #[derive(Debug)]
 pub struct Network {
     /// The network's unique id.
@@ -71,7 +71,7 @@ impl Network {
         let bridge = self.bridge();
         let space = self.space(machine);
         let link = format!("{bridge}n{machine}");
-        // A test that was killed may have had more machines than this one began with.
+        // Remove any namespace of this name that a killed test with the same network id has left behind.
         let _ = Command::new("ip").args(["netns", "del", &space]).output();
         ip(&format!("netns add {space}"));
         ip(&format!("link add {link} type veth peer name eth0 netns {space}"));
@@ -107,12 +107,12 @@ impl Network {
             let space = own.space(machine);
             ip(&format!("-n {space} addr add {} peer {} dev wan", own.public_address(), peer.public_address()));
             ip(&format!("-n {space} link set wan up"));
-            // On this interface, the test reaches the address too.
+            // Add the public address to `eth0` as well, so that the test process can reach it.
             ip(&format!("-n {space} addr add {} dev eth0", own.public_address()));
         }
     }
 
-    /// Drops what arrives from the other network, and what goes there.
+    /// Drops all packets between `machine` and the other network, in both directions.
     #[track_caller]
     pub fn drop_public_packets(&self, machine: usize) {
         let rules = "add table inet cut; \
@@ -226,7 +226,7 @@ impl Network {
     pub fn heal(&self) {
         for machine in 1..=self.machines {
             self.inside(machine, "nft", &["flush set inet faults deaf; flush chain inet faults lossy"]);
-            // There may be no qdisc to delete.
+            // Remove the bandwidth limit. Errors are ignored, because the machine may have none.
             let _ = self.command(machine, "tc").args(["qdisc", "del", "dev", "eth0", "root"]).output();
         }
     }
@@ -240,7 +240,7 @@ impl Drop for Network {
 
 impl Network {
     fn remove(&self) {
-        // There may be nothing to remove.
+        // Errors are ignored, because the namespaces may not exist.
         for machine in 1..=self.machines {
             let _ = Command::new("ip").args(["netns", "del", &self.space(machine)]).output();
         }

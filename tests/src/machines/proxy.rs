@@ -24,7 +24,7 @@ const SLOW_PAUSE: Duration = Duration::from_millis(20);
 pub enum Fault {
     /// Responds with this status and an empty body.
     Status(u16),
-    /// Cut off in the middle of the body.
+    /// Closes the connection in the middle of the body.
     Truncate,
     /// Corrupts one byte of the body.
     WrongByte,
@@ -51,7 +51,7 @@ struct Shared {
     requests: AtomicU64,
     hits: AtomicU64,
     bytes: AtomicU64,
-    /// Requests of any kind, and the bytes of those that upload.
+    /// Counts requests of any kind. The next field counts the bytes of uploads.
     all_requests: AtomicU64,
     uploaded: AtomicU64,
     stop: AtomicBool,
@@ -63,9 +63,9 @@ impl Shared {
     }
 }
 
-/// The proxy; ends when dropped.
+/// A proxy that injects faults into reads from an object store. Dropping it stops it.
 pub struct Proxy {
-    /// `http://127.0.0.1:PORT`.
+    /// The proxy's URL, `http://127.0.0.1:PORT`.
     pub endpoint: String,
     address: SocketAddr,
     shared: Arc<Shared>,

@@ -11,7 +11,8 @@ use tempfile::TempDir;
 use crate::bed::{bed_bin, free_port};
 use crate::wait::wait_for;
 
-/// Azurite runs on Node.js and takes seconds to load, and far longer when ten tests start it on two cores.
+/// How long to wait for Azurite to start. Node.js takes seconds to load it, and far longer when ten tests start it on
+/// two cores.
 const READY_DEADLINE: Duration = Duration::from_secs(120);
 /// A request to loopback that takes longer than this has failed.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);

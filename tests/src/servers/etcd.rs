@@ -49,7 +49,7 @@ fn make_certificates(folder: &Path) {
 }
 
 impl Etcd {
-    /// Starts the members. [`Etcd::wait`] waits until they answer.
+    /// Starts an etcd cluster with this many members, without waiting for them. [`Etcd::wait`] waits until they answer.
     pub fn start(members: usize, tls: bool) -> Self {
         Self::start_apart(members, tls, None)
     }

@@ -110,7 +110,7 @@ impl Issuer {
         openssl(&self.folder, &["genrsa", "-out", &format!("{id}.pem"), "2048"]);
     }
 
-    /// Publishes these keys and no others.
+    /// Publishes the signing keys with these ids, replacing all that were published before.
     pub fn publish(&self, ids: &[&str]) {
         let keys: Vec<Value> = ids
             .iter()

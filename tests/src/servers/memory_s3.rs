@@ -26,7 +26,7 @@ pub use self::calls::Requests;
 use self::calls::Store;
 use crate::server_thread::ServerThread;
 
-/// The server; ends when dropped.
+/// An in-memory S3 server. Dropping it stops it.
 pub struct MemoryS3 {
     server: ServerThread,
     store: Arc<Mutex<Store>>,
@@ -59,7 +59,7 @@ impl MemoryS3 {
         Self::start_with_gate(|_| Verdict::Pass)
     }
 
-    /// Like `start`, with a function that judges each request.
+    /// Like `start`, but `gate` decides whether each request is served, held back or refused.
     pub fn start_with_gate(gate: impl Fn(&Parts) -> Verdict + Clone + Send + Sync + 'static) -> Self {
         let store = Arc::new(Mutex::new(Store::default()));
         let shared = store.clone();
@@ -93,7 +93,7 @@ impl MemoryS3 {
         Self { server, store }
     }
 
-    /// `http://127.0.0.1:PORT`.
+    /// Returns the server's URL, `http://127.0.0.1:PORT`.
     pub fn endpoint(&self) -> String {
         format!("http://{}", self.server.address)
     }
@@ -135,7 +135,8 @@ impl MemoryS3 {
         lock(&self.store).bucket(bucket).get(key).map(|object| object.read(0..object.size()))
     }
 
-    /// The objects of a bucket, except generated ones, and the unfinished uploads of all buckets.
+    /// Counts the stored objects of a bucket, and the unfinished uploads of all buckets. Generated objects are not
+    /// counted.
     pub fn count_objects_and_uploads(&self, bucket: &str) -> (usize, usize) {
         let mut store = lock(&self.store);
         // Leave out the descriptions of copies, which are written in the background at an unknown time.
@@ -165,7 +166,7 @@ impl MemoryS3 {
         lock(&self.store).is_traced = true;
     }
 
-    /// Returns and resets the counts.
+    /// Returns the counts of requests by kind, and resets them.
     pub fn take_requests(&self) -> Requests {
         std::mem::take(&mut lock(&self.store).requests)
     }

@@ -21,7 +21,8 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, SystemTime};
 use tempfile::TempDir;
 
-/// MinIO is ready in about 0.6 s on an idle machine; ten tests starting one each on two cores take ten times that.
+/// How long to wait for MinIO to start. It takes about 0.6 s on an idle machine, and ten times that when ten tests
+/// start it on two cores.
 const READY_DEADLINE: Duration = Duration::from_secs(30);
 /// A request to loopback that takes longer than this has failed.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
@@ -269,7 +270,8 @@ impl Minio {
             .replace("SECRET_KEY", &self.secret_key)
     }
 
-    /// [`Self::all_keys`] without the claims and descriptions of copies.
+    /// Like [`Self::all_keys`], but without the records that Fluvial keeps about each copy (its owner and its
+    /// description).
     #[track_caller]
     pub fn keys(&self, bucket: &str) -> Vec<String> {
         let is_record =

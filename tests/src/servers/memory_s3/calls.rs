@@ -24,7 +24,7 @@ const NOT_IMPLEMENTED: Refusal = (501, "NotImplemented");
 type Refusal = (u16, &'static str);
 type Reply = Result<(http::response::Builder, Bytes), Refusal>;
 
-/// Requests by kind.
+/// The numbers of S3 requests that the server has received, by kind.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Requests {
     pub list: u64,
