@@ -1,4 +1,5 @@
-//! The catalog's manual against a real fleet: its tables, its questions, searches, and what each user sees.
+//! Checks `docs/reference/catalog.md` against a real fleet: its tables, its example queries, searches, and what each
+//! user sees.
 
 mod contents;
 mod history;
@@ -18,7 +19,7 @@ use serde_json::{Value, json};
 const PAGE: &str = "docs/reference/catalog.md";
 const GENERATED: &str = "<!-- The rest of this page is generated from model/kinds/src/catalog. -->\n";
 
-/// The rows that answer the page's questions in [`fleet`].
+/// The expected rows of each example query in `docs/reference/catalog.md`, when it runs against [`fleet`].
 const ANSWERS: [&str; 12] = [
     "default,images,train/cat.jpg,3 default,logs,cat.jpg,3",
     "",
@@ -57,13 +58,13 @@ fn the_manual_has_the_tables_of_the_code() {
     assert!(page == expected, "{PAGE} is out of date: run this test with FLUVIAL_UPDATE_DOCS=1");
 }
 
-/// Runs the words of `line`, then `more`.
+/// Runs `fluvial` with the words of `line` followed by the arguments `more`, and returns its output.
 #[track_caller]
 fn run(api: &Api, line: &str, more: &[&str]) -> String {
     api.fluvial(&[&line.split(' ').collect::<Vec<_>>(), more].concat()).unwrap()
 }
 
-/// Waits for these rows, as CSV separated by spaces.
+/// Waits until the query returns `expected`, which is CSV with spaces between the rows.
 #[track_caller]
 fn answers(api: &Api, sql: &str, expected: &str) {
     wait_for(DEADLINE, &format!("{expected:?} from {sql}"), || {
@@ -78,7 +79,7 @@ fn user(up: &Up, name: &str) -> Api {
     Api { kubeconfig }
 }
 
-/// `images` with a mirror, `logs` and the writable `model`.
+/// Starts a fleet with three datasets: `images`, which has a synced copy, `logs`, and the writable `model`.
 fn fleet() -> Up {
     let up = Up::start(1, &["a"]);
     let uri = |name| file_uri(&up.folder().join(name));
@@ -134,7 +135,7 @@ fn the_manual_answers_the_usual_questions() {
     answers(api, "select job, input_dataset from lineage where output_dataset is null", "count,logs");
 }
 
-/// The datasets, then the files, that a search finds.
+/// Runs `fluvial search`, and returns the datasets that it finds followed by the files.
 fn search(api: &Api, arguments: &[&str]) -> String {
     let found: Value = serde_json::from_str(&run(api, "search -o json", arguments)).unwrap();
     let list = |of: &str, field: &'static str| {

@@ -12,7 +12,8 @@ fn demo_runs_on_any_folder_and_cleans_up() {
     let folder = tempfile::tempdir().unwrap();
     let source = folder.path().join("source");
     tree::make(&source, 31, 60, 20_000);
-    // A path longer than the file name limit, as in real trees, and a file large enough for a multipart upload.
+    // Add a path that is longer than the file name limit, as in real trees, and a file large enough for a multipart
+    // upload.
     let deep = source.join("a-folder-with-a-long-name-as-packages-have-them/".repeat(6));
     fs::create_dir_all(&deep).unwrap();
     fs::write(deep.join("at the end.bin"), tree::bytes(1, 20 << 20)).unwrap();

@@ -50,7 +50,7 @@ fn requests_runs_steps_and_parts_are_admitted_and_bound() {
     apply(api, "Quota", "q", &json!({ "objects": { "dataloads": 1, "datamigrates": 1 } })).unwrap();
     api.wait_until("quota", "q", "/spec", Value::is_object);
 
-    // Operations that users create directly.
+    // Check the operations that users create directly: each is bound to the uid of its dataset.
     let mut often = json!({ "dataset": { "name": "d" }, "policy": "Cron", "schedule": "* * * * * *" });
     apply(api, "DataLoad", "often", &often).unwrap();
     assert_eq!(api.get("dataload", "often").unwrap()["status"]["datasetUids"]["d"], uid);
@@ -146,7 +146,7 @@ fn a_schedule_goes_on_with_a_dataset_that_has_taken_over_the_copies() {
     };
     change("before");
     api.wait_until("dataset", "d", "/status", |status| status["operationRef"].is_null());
-    // `dataset rename` refuses while a schedule names the dataset.
+    // Rename by raw API calls, because `dataset rename` refuses while a schedule names the dataset.
     let rename = |old: &str, new: &str| {
         api.path_dataset(new, &up.folder().join("first"));
         let path = format!("/apis/data.fluid.io/v1alpha1/namespaces/default/datasets/{old}/copies?to={new}");

@@ -67,7 +67,7 @@ fn audit_log_lists_changes_and_detects_tampering() {
     assert!(api.fluvial(&["audit", "verify"]).unwrap().contains("are intact"));
     assert!(api.fluvial(&["audit", "verify", "--head", head]).unwrap().contains("are intact"));
 
-    // The edits accumulate; verification reports the earliest in the log.
+    // Each forged edit of the audit log stays in place for the next ones. Verification reports the earliest in the log.
     let last: u64 = head.split(':').next().unwrap().parse().unwrap();
     forge(&mut federation, "DELETE FROM fv_row_audit WHERE sequence = 2", false);
     assert!(

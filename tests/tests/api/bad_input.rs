@@ -61,7 +61,7 @@ fn invalid_objects_are_rejected_naming_the_field() {
         let output = refused.expect_err(what);
         assert!(output.contains(field), "{what}: {output}");
     }
-    // Too deep or too large for kubectl to parse, so sent raw.
+    // These bodies are too deep or too large for kubectl to parse, so they are sent as raw requests.
     let depth = format!("{}1{}", "{\"deeper\":".repeat(5000), "}".repeat(5000));
     let size = dataset(&named("d"), &json!({ "mounts": [], "owner": { "x": "y".repeat(4 << 20) } }));
     for (what, body) in [("deeply nested", depth), ("oversized", size)] {
@@ -75,7 +75,7 @@ fn invalid_objects_are_rejected_naming_the_field() {
     // As in Fluid, an unsupported scheme is accepted and reported in the status.
     let odd = api.fluvial(&["dataset", "create", "odd", "--mount", "gopher://x/y", "--wait", "--timeout", "60s"]);
     assert!(odd.as_ref().is_err_and(|output| output.contains("gopher")), "{odd:?}");
-    // The hub still works.
+    // After all the bad input, the hub still accepts and scans a valid dataset.
     fs::create_dir_all(up.folder().join("good")).unwrap();
     api.path_dataset("good", &up.folder().join("good"));
 }

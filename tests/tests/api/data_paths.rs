@@ -11,7 +11,8 @@ use serde_json::{Value, json};
 use self::fleet::Fleet;
 use self::table::{Row, Table};
 
-/// What is wrong with the outcome of one value in a row.
+/// Tries `value` in a test case (`row`), and describes what is wrong with the outcome. Returns `None` if it worked or
+/// was refused as expected.
 fn fault(fleet: &Fleet, table: &Table, row: &Row, name: &str, value: &Value, refusal: Option<&str>) -> Option<String> {
     let outcome = fleet.attempt(row, name, value, refusal);
     let (Ok(text) | Err(text)) = &outcome;

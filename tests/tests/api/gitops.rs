@@ -34,7 +34,7 @@ fn helm_and_argo_cd_pass_what_is_ready_and_nothing_else() {
     let cluster = "apiVersion: fluvial.io/v1alpha1\nkind: Cluster\nmetadata: {name: a}\nspec: {maxOperations: 4}\n";
     helm(&up, "good", &format!("{}---\n{cluster}", healthy(&up))).unwrap();
 
-    // Helm has returned, so everything is done.
+    // Helm has waited for the release, so the cache must be ready and the migration complete by now.
     assert_eq!(api.get("cachelocation", "set.a").unwrap()["status"]["phase"], "Ready");
     assert_eq!(condition(&api.get("datamigrate", "copy").unwrap(), "Complete")["status"], "True");
     let mut kinds = 0;
@@ -113,7 +113,7 @@ fn kubectl_owns_and_prunes_as_on_kubernetes() {
     kubectl("wait dataflow/f dataprocess/other --for=condition=Ready --timeout=60s", "");
     assert_eq!(kubectl("get all --field-selector=status.phase=Complete -o name", "").lines().count(), 3);
 
-    // From client-side to server-side apply, without a field.
+    // Switch from client-side to server-side apply, with a manifest that omits `accessModes`.
     kubectl("apply --server-side -f -", &dataset("tolerations: []"));
     kubectl("wait dataset/set --for=condition=Ready --timeout=60s", "");
     let spec = &api.get("dataset", "set").unwrap()["spec"];
@@ -133,7 +133,7 @@ fn kubectl_owns_and_prunes_as_on_kubernetes() {
     kubectl("apply --server-side -f -", &dataset(""));
     assert_eq!(api.get("dataset", "set").unwrap()["metadata"]["labels"], Value::Null);
 
-    // What the hub shows can be sent back, and sizes are readable.
+    // An object that was read from the hub can be written back unchanged, and tables show sizes in units such as MiB.
     kubectl(
         "create -f -",
         "apiVersion: fluvial.io/v1alpha1\nkind: SourceHook\nmetadata: {name: h}\nspec: {tokenSecretRef: {name: s, key: k}}",
@@ -141,7 +141,7 @@ fn kubectl_owns_and_prunes_as_on_kubernetes() {
     kubectl("replace -f -", &kubectl("get sourcehook/h -o json", ""));
     assert!(kubectl("get clusters", "").contains("iB"));
 
-    // A runtime goes with its Dataset, and deleting both is no error.
+    // Deleting a Dataset also deletes its runtime, and deleting both explicitly is not an error.
     let both = dataset("") + "---\napiVersion: fluvial.io/v1alpha1\nkind: NodeCacheRuntime\nmetadata: {name: set}\n";
     for deleted in [&both, &dataset("")] {
         kubectl("apply --server-side -f -", &both);

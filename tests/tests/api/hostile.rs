@@ -70,7 +70,7 @@ impl Target {
     }
 }
 
-/// TLS of a caller without a certificate.
+/// Returns a TLS client configuration that has no client certificate.
 fn without_certificate(target: &Target) -> ClientConfig {
     let mut roots = rustls::RootCertStore::empty();
     let config = std::fs::read_to_string(&target.federation.api.kubeconfig).unwrap();
@@ -209,7 +209,7 @@ async fn send_until_disconnected(
     (sent, output, cut)
 }
 
-/// A request that is reset immediately.
+/// Builds the HTTP/2 frames of a request that is reset immediately.
 fn reset_request(stream: u32) -> Vec<u8> {
     let open = frame(kind::HEADERS, flag::END_STREAM | flag::END_HEADERS, stream, &get_version());
     [open, frame(kind::RESET, 0, stream, &8_u32.to_be_bytes())].concat()
@@ -227,12 +227,12 @@ async fn floods_of_frames_are_cut_off() {
         let (sent, _, cut) =
             send_until_disconnected(&target, tls, 1, &started, |sent| (sent < 64 << 20).then(|| more.clone())).await;
         assert!(cut && sent < 16 << 20, "{who}: {sent} bytes of headers were accepted");
-        // Many empty frames.
+        // A flood of empty CONTINUATION frames must get the client disconnected.
         let empty = frame(kind::CONTINUATION, 0, 1, &[]).repeat(1000);
         let (sent, _, cut) =
             send_until_disconnected(&target, tls, 2, &started, |sent| (sent < 64 << 20).then(|| empty.clone())).await;
         assert!(cut && sent < 16 << 20, "{who}: {sent} bytes of empty frames were accepted");
-        // Rapid reset (CVE-2023-44487).
+        // Open many streams and reset each immediately (the rapid reset attack, CVE-2023-44487).
         let mut streams = (0..40_000_u32).map(|number| 1 + 2 * number);
         let resets = |_| {
             let some: Vec<u8> = streams.by_ref().take(20).flat_map(reset_request).collect();
@@ -282,7 +282,7 @@ async fn oversized_overnested_or_slow_requests_get_specific_errors() {
     let other_client = target.other_client();
     let tls = &target.tls;
 
-    // Headers.
+    // Oversized request headers are refused with status 431.
     let head = |headers: &str| format!("GET /version HTTP/1.1\r\nhost: hub\r\n{headers}\r\n").into_bytes();
     let large = http1(&target, tls, &head(&format!("x: {}\r\n", "a".repeat(100_000)))).await;
     assert!(large.contains(" 431 "), "{large}");
@@ -290,7 +290,7 @@ async fn oversized_overnested_or_slow_requests_get_specific_errors() {
     assert!(many.contains(" 431 "), "{many}");
     let mut slow = tls_from(source(2), &target.address, tls, Protocol::Http1).await.unwrap();
     let slow_head = tokio::spawn(async move {
-        // One byte a second, until the connection ends.
+        // Send a request's headers at one byte a second, until the hub closes the connection.
         let started = Instant::now();
         for byte in b"GET /version HTTP/1.1\r\nx: ".iter().chain(std::iter::repeat(&b'a')) {
             let over = slow.write_all(&[*byte]).await.is_err();
@@ -303,7 +303,7 @@ async fn oversized_overnested_or_slow_requests_get_specific_errors() {
         unreachable!("the loop never ends")
     });
 
-    // Bodies: each error names its cause.
+    // Send invalid request bodies. Each error must name its cause.
     let mut connection = Connection::open(&target.address, tls, Protocol::Http2).await.unwrap();
     let aliases =
         (1..30).map(|n| format!("a{n}: &a{n} [{}]\n", vec![format!("*a{}", n - 1); 9].join(","))).collect::<String>();
@@ -322,7 +322,7 @@ async fn oversized_overnested_or_slow_requests_get_specific_errors() {
         let reply = connection.call(post(path, content_type, body)).await;
         let reply = match reply {
             Ok(reply) => reply,
-            // Rejected while the body was still being sent.
+            // The hub may reject an oversized body while it is still being sent, which breaks the connection.
             Err(error) => {
                 assert_eq!(expected, 413, "{what}: {error:#}");
                 connection = Connection::open(&target.address, tls, Protocol::Http2).await.unwrap();
@@ -334,14 +334,14 @@ async fn oversized_overnested_or_slow_requests_get_specific_errors() {
         assert!(output.contains("\"kind\":\"Status\""), "{what}: {output}");
     }
 
-    // Malformed gRPC.
+    // Send malformed gRPC messages to the join service.
     for body in [&b"\0\xff\xff\xff\xff"[..], b"garbage", b"\x01\0\0\0\x01x"] {
         let call = post("/fluvial.v1.JoinService/Join", "application/grpc", Bytes::copy_from_slice(body));
         let reply = connection.call(call).await.unwrap();
         assert!(reply.grpc.is_some_and(|code| code != "0"), "{body:?}");
     }
 
-    // A body that does not end, and one that comes a byte a second.
+    // An endless request body is refused with status 413, and one that stalls with status 408.
     let endless = format!("POST {DATASETS} HTTP/1.1\r\nhost: hub\r\ncontent-type: application/json\r\n");
     let chunk = format!("{:x}\r\n{}\r\n", 65_536, " ".repeat(65_536));
     let unending = format!("{endless}transfer-encoding: chunked\r\n\r\n{}", chunk.repeat(100));
@@ -358,7 +358,7 @@ async fn oversized_overnested_or_slow_requests_get_specific_errors() {
 async fn large_bodies_queue_for_a_permit() {
     let target = Target::new().await;
     let other_client = target.other_client();
-    // 32 bodies of 600 KB that become ten megabytes each when they are parsed.
+    // Send 32 bodies of 600 KB concurrently. Each grows to ten megabytes when it is parsed.
     let body = Bytes::from(format!("{{\"spec\":[{}0]}}", "[],".repeat(200_000)));
     let senders: Vec<_> = (0..32)
         .map(|_| {
@@ -416,7 +416,7 @@ async fn concurrent_watches_and_queries_are_limited() {
     assert!(open.len() >= 500 && refused >= 500, "{} watches, {refused} refused", open.len());
     target.federation.api.kubectl(&["create", "namespace", "busy"]).unwrap();
     drop((open, connections));
-    // Closing watches frees their slots.
+    // The closed watches no longer count towards the limit, so a new watch is eventually accepted.
     let mut connection = Connection::open(&target.address, &target.tls, Protocol::Http2).await.unwrap();
     let ends = Instant::now() + LIMIT;
     while connection.begin(watch()).await.unwrap().status().as_u16() != 200 {
@@ -424,7 +424,7 @@ async fn concurrent_watches_and_queries_are_limited() {
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
 
-    // Queries that would run for days.
+    // Send 24 endless SQL queries concurrently. The hub must abort or refuse each of them.
     let series = "WITH RECURSIVE n(x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM n) SELECT count(*) FROM n";
     let question = serde_json::json!({ "sql": series }).to_string();
     let askers: Vec<_> = (0..24)

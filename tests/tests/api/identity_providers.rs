@@ -66,7 +66,7 @@ fn oidc_token_grants_its_users_roles() {
         assert_eq!(refusal.contains("left your groups out"), is_warned, "{refusal}");
     }
 
-    // Tokens for another audience, expired or tampered with.
+    // Tokens that are for another audience, expired or tampered with are refused.
     for (changes, what) in [
         (json!({ "aud": "elsewhere" }), "another audience"),
         (json!({ "exp": unix_now() - 60 }), "over"),

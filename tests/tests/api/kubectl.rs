@@ -26,11 +26,11 @@ fn everyday_kubectl_commands_work() {
     let uri = format!("file://{}", source.display());
     let kubectl = |arguments: &[&str]| api.kubectl(arguments).unwrap_or_else(|e| panic!("{arguments:?}: {e}"));
 
-    // apply, repeated apply, server-side dry run, diff.
+    // Test `kubectl apply`: a first and a repeated apply, a server-side dry run, and `kubectl diff`.
     let both = dataset("one", &uri) + &dataset("two", &uri);
     assert!(api.apply(&both).unwrap().contains("dataset.data.fluid.io/two created"));
     assert!(api.apply(&both).unwrap().contains("dataset.data.fluid.io/two unchanged"));
-    // A `List`, for which kubectl wants another schema; the hub checks its fields all the same.
+    // Apply a `List`. kubectl looks up another schema for it, but the hub checks the fields of its items all the same.
     let list = |mounts: &str| {
         let spec = format!("{mounts}: [{{mountPoint: \"{uri}\", name: data}}]");
         format!(
@@ -50,11 +50,11 @@ fn everyday_kubectl_commands_work() {
     kubectl(&["create", "-f", file]);
     assert!(api.kubectl(&["create", "-f", file]).unwrap_err().contains("AlreadyExists"));
 
-    // wait: for a condition and for a path.
+    // Test `kubectl wait`, with a condition and with a JSONPath.
     kubectl(&["wait", "dataset", "--all", "--for=condition=Scanned", "--timeout=60s"]);
     kubectl(&["wait", "dataset/one", "--for=jsonpath={.status.files}=12", "--timeout=60s"]);
 
-    // get: tables, wide, by label, by field, by short name and all namespaces, in pages.
+    // Test `kubectl get`: tables, wide output, selectors, short names, all namespaces, and pagination.
     let table = kubectl(&["get", "datasets", "-l", "team=vision", "--sort-by=.metadata.name"]);
     assert!(table.lines().next().unwrap().starts_with("NAME") && table.lines().count() == 4, "{table}");
     assert_eq!(kubectl(&["get", "datasets", "-A", "-o", "wide", "--chunk-size=1", "--no-headers"]).lines().count(), 3);
@@ -62,12 +62,12 @@ fn everyday_kubectl_commands_work() {
     assert_eq!(kubectl(&["get", "datasets", "--field-selector", "metadata.name=two", "-o", "name"]).lines().count(), 1);
     assert_eq!(kubectl(&["get", "datasets", "-l", "team in (other)", "-o", "name"]), "");
 
-    // Schema, resources, versions, rights.
+    // Test the commands that show the schema, the resources, the version and the caller's rights.
     assert!(kubectl(&["explain", "dataset.spec.mounts"]).contains("mountPoint"));
     assert!(kubectl(&["api-resources"]).contains("datamigrates"));
     kubectl(&["version"]);
 
-    // label, annotate, patches of three kinds, replace, edit.
+    // Test the commands that change an object: `label`, `annotate`, three kinds of `patch`, `replace` and `edit`.
     kubectl(&["label", "dataset", "one", "tier=hot"]);
     kubectl(&["annotate", "dataset", "one", "note=kept"]);
     kubectl(&["patch", "dataset", "one", "--type=merge", "-p", r#"{"metadata":{"labels":{"tier":"cold"}}}"#]);
@@ -85,11 +85,11 @@ fn everyday_kubectl_commands_work() {
     assert_eq!(one["metadata"]["annotations"]["note"], "edited");
     assert_eq!(one["metadata"]["labels"], serde_json::json!({ "team": "vision" }));
 
-    // describe shows conditions and labels.
+    // `kubectl describe` shows conditions and labels.
     let story = kubectl(&["describe", "dataset", "one"]);
     assert!(story.contains("Scanned") && story.contains("team=vision"), "{story}");
 
-    // watch streams changes; delete by name and by label.
+    // Test that a watch streams changes, and that objects can be deleted by name and by label.
     let mut watch = Command::new(bed_bin("kubectl"))
         .arg("--kubeconfig")
         .arg(&api.kubeconfig)
@@ -132,7 +132,8 @@ fn manifests_work_in_any_order_and_with_any_tool(up: &Up, uri: &str) {
     let kubectl =
         |line: &str| api.kubectl(&line.split(' ').collect::<Vec<_>>()).unwrap_or_else(|e| panic!("{line}: {e}"));
 
-    // An operation before its dataset and its Storage, and defaults that are spelled out.
+    // A migration waits for a dataset and a Storage that are created after it. A manifest that spells out default
+    // values is unchanged when it is applied again.
     api.apply(
         "apiVersion: data.fluid.io/v1alpha1\nkind: DataMigrate\nmetadata: {name: early}\n\
          spec: {from: {dataset: {name: late}}, to: {storage: {name: disk}}}",
@@ -145,7 +146,7 @@ fn manifests_work_in_any_order_and_with_any_tool(up: &Up, uri: &str) {
     api.complete("early");
     assert!(api.apply(&late).unwrap().contains("unchanged"));
 
-    // Helm, server-side apply, a strategic patch of a Role, and scaling.
+    // Test a Helm release, server-side apply, a strategic merge patch of a Role, and scaling.
     let chart = up.folder().join("chart");
     fs::create_dir_all(chart.join("templates")).unwrap();
     fs::write(chart.join("Chart.yaml"), "{apiVersion: v2, name: data, version: 1.0.0}").unwrap();

@@ -85,7 +85,7 @@ fn copies_and_restores_stay_within_the_quota() {
     run(api, &format!("migrate {second} --to disk --wait"), 1, "the copy would have 586 KiB, but quota \"q\"");
     run(api, "restore d --repository r --to disk --wait", 1, "OverQuota");
 
-    // No scan has seen this file.
+    // Add a file that no scan has seen yet. The sync must still count it against the quota.
     fs::write(source.join("large"), vec![1; 5 * FILE]).unwrap();
     run(api, &format!("sync {first} --to disk --follow --interval 1s --name follower"), 0, "");
     until(api, ("datamigrate", "follower"), "reason", "OverQuota");

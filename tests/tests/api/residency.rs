@@ -1,4 +1,4 @@
-//! A namespace that is granted one region has no byte or key outside it.
+//! Tests that a namespace that is granted only one region has no data or credentials outside that region.
 
 use std::path::Path;
 use std::process::Command;

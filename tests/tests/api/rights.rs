@@ -107,7 +107,7 @@ fn users_are_limited_to_their_roles() {
         "no right",
     );
 
-    // SQL shows the same.
+    // SQL queries show each user the same objects as the API does.
     let names = |who: &Api, table: &str| {
         let rows = rows(who, &format!("select name from {table} order by name"));
         rows.iter().map(|row| row["name"].as_str().unwrap().to_owned()).collect::<Vec<_>>()
@@ -206,7 +206,7 @@ fn revocation_denies_new_requests_and_ends_open_watches() {
     let kubeconfig = std::fs::read_to_string(up.folder().join("bob2")).unwrap();
     let secret = kubeconfig.lines().find_map(|line| line.split("token: fluvialu.").nth(1)).unwrap();
     assert!(tokens.contains("user: bob") && !tokens.contains(secret.split('.').nth(1).unwrap()), "{tokens}");
-    // An expired token.
+    // A token is rejected once it has expired.
     let short = up.folder().join("short");
     admin.fluvial(&["user", "kubeconfig", "bob", "--token", "--ttl", "1s", "-f", short.to_str().unwrap()]).unwrap();
     let short = Api { kubeconfig: short };
@@ -224,7 +224,7 @@ fn a_root_opens_only_versions_of_its_own_dataset() {
     let [first, foreign] = [("open", "readme"), ("closed", "salaries")].map(|(name, file)| {
         let source = up.folder().join(name);
         std::fs::create_dir(&source).unwrap();
-        // The hub serves an empty file without asking an agent.
+        // Use an empty file, because the hub serves that without asking an agent.
         std::fs::write(source.join(file), "").unwrap();
         admin.path_dataset(name, &source)["status"]["root"].as_str().unwrap().to_owned()
     });

@@ -23,7 +23,8 @@ fn until_rows(api: &Api, sql: &str, expected: &str) {
     });
 }
 
-/// Each dataset that a search finds with its best match, and then each file.
+/// Runs `fluvial search`. Returns an entry for each dataset found, with what matched best, followed by an entry for
+/// each file.
 fn search(api: &Api, text: &str) -> Vec<String> {
     let found: Value = serde_json::from_str(&api.fluvial(&["search", "-o", "json", text]).unwrap()).unwrap();
     let text = |value: &Value| value.as_str().unwrap().to_owned();

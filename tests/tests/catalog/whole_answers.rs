@@ -1,4 +1,4 @@
-//! Answers stay whole when a dataset is edited, renamed or deleted, or say what they lack.
+//! Tests that query results stay complete when a dataset is edited, renamed or deleted, or else say what is missing.
 
 use std::fs;
 
@@ -53,7 +53,7 @@ fn usage_follows_a_rename() {
     let opens = "select dataset, sum(opens) from usage group by 1";
     api.run("dataset cat logs cat.jpg");
     answers(api, opens, "logs,1");
-    // This read is reported only after the rename.
+    // The agent reports this read only after the rename, so it must be counted under the new name.
     api.run("dataset cat logs cat.jpg");
     api.run("dataset rename logs journal");
     answers(api, opens, "journal,2");

@@ -63,7 +63,7 @@ fn released_binary_runs_the_demo_without_rust() {
     let files = folder.path().join("files");
     fs::create_dir(&files).unwrap();
     fs::write(files.join("unrelated"), "").unwrap();
-    // Much of a debug build is symbols.
+    // Strip the binary, because symbols make up much of a debug build.
     stdout_of(Command::new("strip").arg("-o").arg(&program).arg(fluvial_bin()));
     stdout_of(
         Command::new(repo_root().join("deploy/release.py"))

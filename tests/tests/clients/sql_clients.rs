@@ -73,7 +73,7 @@ impl Catalog {
         self.fleet.api.kubectl(&line.split(' ').collect::<Vec<_>>()).unwrap();
     }
 
-    /// A program that connects as `ann`.
+    /// Returns a command for an SQL client that connects to the catalog as the user `ann`.
     fn client(&self, program: impl AsRef<Path>) -> Command {
         let mut command = Command::new(program.as_ref());
         command
@@ -95,7 +95,7 @@ fn psql_psycopg_and_jdbc_use_the_port() {
     let catalog = Catalog::start();
     psql_lists_describes_and_queries_tables(&catalog);
     jdbc_prepares_statements_and_reads_metadata(&catalog);
-    // Last, because it takes all of the user's sessions.
+    // This check runs last, because it uses up all of the user's SQL sessions.
     psycopg_gets_types_transactions_limits_and_cancellation(&catalog);
 }
 
@@ -122,7 +122,7 @@ fn psql_lists_describes_and_queries_tables(catalog: &Catalog) {
         assert_has(&output, expected);
         assert!(!output.contains("salaries"), "{output}");
     }
-    // The outer join with which SQLAlchemy lists types.
+    // Run the outer join with which SQLAlchemy lists types.
     let types = "select typname, pg_catalog.pg_collation.collname from pg_catalog.pg_type \
         left outer join pg_catalog.pg_collation on typcollation = pg_catalog.pg_collation.oid";
     assert_has(&catalog.psql(types), "int8|");

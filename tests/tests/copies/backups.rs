@@ -17,7 +17,7 @@ use serde_json::Value;
 
 const PASSWORD: &str = "correct horse";
 
-/// A repository in a folder of a cluster.
+/// Creates a backup repository in a folder of a cluster.
 fn path_repository(api: &Api, name: &str, cluster: &str, folder: &Path, more: &[&str]) {
     let uri = file_uri(folder);
     let arguments = ["repository", "create", name, "--uri", &uri, "--cluster", cluster, "--password", PASSWORD];
@@ -42,7 +42,7 @@ fn restic(repository: &Path, arguments: &[&str]) -> Result<String, String> {
     stdout_of(command.output().expect("restic: run `tests/bed/install restic`"))
 }
 
-/// The directory of a `file://` home.
+/// Returns the directory that the `file://` URI of a copy names.
 fn folder(uri: &str) -> PathBuf {
     uri.strip_prefix("file://").unwrap_or_else(|| panic!("{uri} is not a local directory")).into()
 }
@@ -256,7 +256,7 @@ fn retention_check_and_repository_errors_are_reported() {
     assert!(api.fluvial(&["repository", "check", "disk", "--read-data"]).unwrap().contains("no problems"));
     assert!(api.fluvial(&["repository", "prune", "disk"]).unwrap().contains("0 forgotten, 2 snapshots left"));
 
-    // The same repository with another password, and one that is not there.
+    // Using the repository with a wrong password fails, and so does a backup to a repository that does not exist.
     let uri = file_uri(&repository);
     let wrong = ["repository", "create", "wrong", "--uri", &uri, "--cluster", "onprem", "--password", "guess"];
     let refused = api.fluvial(&wrong).unwrap_err();

@@ -1,4 +1,4 @@
-//! Plans against what the servers count, cost limits, and several targets.
+//! Tests cost limits and syncs to several targets, and compares transfer plans with the traffic that the servers count.
 
 use std::fs;
 use std::os::unix::fs::{FileExt as _, MetadataExt as _};
@@ -33,11 +33,13 @@ fn apply(api: &Api, kind: &str, name: &str, spec: &Value) {
 
 #[track_caller]
 fn assert_close(counted: u64, planned: u64, what: &str) {
-    // Plans leave out probes and claims, each of a few hundred bytes, and the description with its manifest.
+    // The tolerance covers what plans leave out: probe files and ownership records of a few hundred bytes each, and the
+    // copy's description with its manifest.
     assert!(counted.abs_diff(planned) <= planned / 20 + 12_000, "{counted} counted, {planned} planned: {what}");
 }
 
-/// The dataset `d` at the server `source`, and the Storages `one` and `two` of the cluster `aws` at the server `target`.
+/// A fixture with two proxies that count traffic. The dataset `d` is behind `source`, and the Storages `one` and `two`
+/// of the cluster `aws` are behind `target`.
 struct Clouds {
     up: Up,
     minio: Minio,
@@ -184,7 +186,7 @@ fn a_failed_target_loses_no_other_and_stops_a_move_from_removing() {
     run(api, "migrate d --to one --to two --mode move --wait", 0, "is being removed");
     assert_eq!(homes(), "one,two");
 
-    // A repair crosses the priced Link, but needs no budget.
+    // A repair succeeds with a monthly budget of zero, although its bytes cross a Link that has a price.
     apply(api, "Quota", "q", &json!({ "monthlyCost": 0 }));
     run(api, "delete storage two --remove-copies", 0, "keeps the old versions");
     let key = format!("{}/3", api.home("d", "one").strip_prefix("s3://aws/").unwrap());

@@ -10,7 +10,8 @@ use fluvial_tests::servers::minio::Minio;
 use fluvial_tests::tree;
 use fluvial_tests::wait::wait_for;
 
-/// A tree that takes seconds to copy, a store of each kind, and the dataset `tree`.
+/// Creates the dataset `tree`, which takes seconds to copy, and the Storages `disk` and `s3`. Returns the dataset's
+/// folder.
 fn prepare(api: &Api, folder: &Path, minio: &Minio) -> PathBuf {
     minio.create_bucket("bucket");
     let source = folder.join("source");

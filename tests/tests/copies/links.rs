@@ -10,7 +10,7 @@ use fluvial_tests::wait::wait_for;
 use serde_json::{Value, json};
 
 const MIB: u64 = 1 << 20;
-/// Files of one MiB in each of the two datasets.
+/// The number of files in each of the two datasets. Each file has one MiB.
 const FILES: u64 = 60;
 
 fn link(api: &Api, name: &str, spec: &Value) -> Result<String, String> {
@@ -19,7 +19,8 @@ fn link(api: &Api, name: &str, spec: &Value) -> Result<String, String> {
     api.apply(&object.to_string())
 }
 
-/// The datasets `one` and `two` on the disk of `onprem`, and the Storage `s3` of `cloud`.
+/// Creates the datasets `one` and `two` on the disk of the cluster `onprem`, and the Storage `s3` of the cluster
+/// `cloud`.
 fn two_datasets(up: &Up, minio: &Minio) {
     minio.create_bucket("bucket");
     let api = &up.api;
@@ -74,8 +75,8 @@ fn two_migrations_over_one_link_share_its_bandwidth() {
     api.begin_migration("two", "two", "s3");
     wait_for(DEADLINE, "both migrations", || {
         let [(one, one_ended), (two, two_ended)] = copied(api);
-        // Slack: one file ahead each, saved-up burst, and the full cap used until the second migration is accounted
-        // for.
+        // Allow 6 MiB above the bandwidth cap: each migration may be one file ahead and have a burst saved up, and the
+        // first uses the whole cap until the second is accounted for.
         let max = cap * u64::try_from(started.elapsed().as_millis()).unwrap() / 1000 + 6 * MIB;
         assert!(one + two <= max, "{one} + {two} bytes exceed the limit of {max}");
         if one_ended && two_ended { Ok(()) } else { Err((one, two)) }
@@ -103,7 +104,8 @@ fn migrations_on_a_thin_link_run_side_by_side_and_speed_up_when_it_is_raised() {
     let api = &up.api;
     two_datasets(&up, &minio);
     let capped = |cap: u64| json!({ "from": "onprem", "to": "cloud", "bandwidthBytesPerSecond": cap });
-    // At this rate the first would end after four minutes and the second after eight, long after the deadlines below.
+    // At this rate the first migration would end after four minutes and the second after eight, long after the test's
+    // deadlines.
     link(api, "thin", &capped(MIB / 4)).unwrap();
     api.begin_migration("one", "one", "s3");
     api.begin_migration("two", "two", "s3");

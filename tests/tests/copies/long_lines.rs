@@ -1,4 +1,4 @@
-//! Copies to a store at the end of a long line: their streams, requests and bottleneck.
+//! Tests copies to an object store over a high-latency network: their parallelism, requests and reported bottleneck.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -45,7 +45,8 @@ fn parallelism_bounds_the_connections_and_a_change_costs_seven_requests() {
     fs::write(up.folder().join("source/7"), "changed").unwrap();
     up.api.fluvial(&["sync", "d", "--to=far", "--wait"]).unwrap();
     up.api.until_described("d");
-    // The claim is read and written, and the description is listed and written.
+    // Besides writing the changed file, the sync reads and writes the copy's ownership record, and lists and writes its
+    // description.
     assert_eq!(store.take_requests(), Requests { list: 3, get: 1, put: 3, ..Requests::default() });
     assert_eq!(store.get_object("bucket", "d/7").unwrap(), "changed");
 }
@@ -53,7 +54,8 @@ fn parallelism_bounds_the_connections_and_a_change_costs_seven_requests() {
 // Promise: migrations/streams
 #[test]
 fn without_parallelism_a_far_store_gets_more_files_at_once() {
-    // A copy that keeps its 16 initial streams has at most 64 files in flight.
+    // With its 16 initial streams, a copy has at most 64 files in flight. So 80 concurrent uploads prove that it has
+    // added streams.
     const FILES: usize = 80;
     let uploads = Arc::new(Mutex::new(BTreeSet::new()));
     let arrived = uploads.clone();

@@ -15,7 +15,7 @@ use fluvial_tests::tree;
 use fluvial_tests::wait::wait_for;
 use serde_json::json;
 
-/// The directory of a `file://` home.
+/// Returns the directory that the `file://` URI of a copy names.
 fn folder(uri: &str) -> PathBuf {
     uri.strip_prefix("file://").unwrap_or_else(|| panic!("{uri} is not a local directory")).into()
 }
@@ -36,7 +36,7 @@ fn a_tree_goes_from_a_path_to_s3_to_s3_and_back_to_a_path() {
 
     for storage in ["first", "second", "disk"] {
         api.fluvial(&["migrate", "tree", "--to", storage, "--mode", "move", "--wait", "--timeout", "60s"]).unwrap();
-        // The new home is active immediately; the old one is removed once its data is deleted.
+        // The new copy is active immediately, but the status lists the old one (in `homes`) until its data is deleted.
         api.wait_until("dataset", "tree", "/status/homes", |homes| homes.as_array().map(Vec::len) == Some(1));
         api.home("tree", storage);
     }
@@ -109,7 +109,7 @@ fn second_concurrent_migration_to_the_same_storage_is_rejected() {
     api.s3_storage("two", "cloud", "bucket-two", &minio);
     api.path_dataset("tree", &source);
 
-    // Hang the object store so that the first cannot finish before the second is created.
+    // Hang the object store, so that the first migration cannot finish before the second is created.
     minio.hang();
     api.begin_migration("first", "tree", "one");
     let refused = api.fluvial(&["migrate", "tree", "--to", "one", "--name", "second"]).unwrap_err();
@@ -254,7 +254,7 @@ fn an_export_needs_an_empty_target_and_leaves_the_files_of_other_writers() {
     store.put_object("out", "shared/theirs", b"theirs");
     is_open.store(true, Ordering::Relaxed);
     assert_eq!(api.ended("shared").0, "Failed");
-    // The deletion waits for any cleanup.
+    // Deleting the migrations waits for their clean-up, which must leave the other writer's objects in place.
     api.kubectl(&["delete", "datamigrate", "taken", "shared"]).unwrap();
     for key in ["taken/theirs", "shared/theirs"] {
         assert_eq!(store.get_object("out", key).expect(key), "theirs");
@@ -331,7 +331,7 @@ fn azure_round_trip_and_wrong_key_is_reported_without_leaking() {
 
     for storage in ["azure", "disk"] {
         api.fluvial(&["migrate", "tree", "--to", storage, "--mode", "move", "--wait", "--timeout", "120s"]).unwrap();
-        // The new home is active immediately; the old one is removed once its data is deleted.
+        // The new copy is active immediately, but the status lists the old one (in `homes`) until its data is deleted.
         api.wait_until("dataset", "tree", "/status/homes", |homes| homes.as_array().map(Vec::len) == Some(1));
         let home = api.home("tree", storage);
         let inside = azurite.names();

@@ -1,4 +1,5 @@
-//! Bucket notifications: MinIO calls the hub, or an agent reads them from SQS. Polls find what they do not tell.
+//! Tests bucket notifications, which MinIO sends to the hub or an agent reads from SQS. Polling finds the changes that
+//! no notification reports.
 
 use std::process::Command;
 
@@ -86,11 +87,12 @@ fn a_notification_costs_its_keys_at_the_source_and_at_a_followed_mirror() {
     assert!(curl.output().unwrap().status.success());
     api.wait_until("datamigrate", "follower", "/status/follow/passes", |passes| *passes == 2);
 
-    // The scan and the pass each list the three keys.
+    // The scan and the sync each make one listing for each of the three notified keys.
     assert_eq!(source.take_requests(), Requests { list: 6, get: 2, ..Requests::default() });
     api.until_described("set");
     let asked = target.take_requests();
-    // Two files, the claim and the description are written. Only the entries of the description are listed.
+    // The sync writes two files, the copy's ownership record and its description. It lists only the entries of the
+    // description.
     assert!(asked.list == 1 && asked.put == 4 && asked.total() < 20, "{asked:?}");
     let mirrored = ["0007", "new/one", "old/last"].map(|key| target.get_object("copies", &format!("set/{key}")));
     assert_eq!(mirrored, [Some("changed".into()), Some("new".into()), None]);

@@ -11,7 +11,8 @@ use fluvial_tests::tree;
 use fluvial_tests::wait::wait_for;
 use serde_json::{Value, json};
 
-/// Larger than what is verified before it is read.
+/// The size of the large file in bytes. It exceeds 1 MiB, up to which a mount verifies a file before returning its
+/// first byte.
 const LARGE: usize = 3 << 20;
 
 fn run(api: &Api, command: &str) -> Result<String, String> {

@@ -53,7 +53,7 @@ fn commands_match_no_proxy_against_the_hub_and_always_use_a_kubeconfigs_proxy() 
         (format!(",{host},"), false),
         (federation.urls[0].replace("https://", ""), false),
         (format!("{host}:1"), true),
-        // This network has the proxy, but not the hub.
+        // This address range contains the proxy but not the hub, so the proxy is still used.
         ("127.0.0.0/8".to_owned(), true),
     ] {
         assert_eq!(is_proxied(&federation.api, &exceptions), expected, "NO_PROXY={exceptions}");

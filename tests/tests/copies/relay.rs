@@ -21,12 +21,13 @@ use fluvial_tests::mount::Mounted;
 use fluvial_tests::tree;
 use fluvial_tests::wait::{wait_for, wait_for_async};
 
-/// The directory of a `file://` home.
+/// Returns the directory that the `file://` URI of a copy names.
 fn folder(uri: &str) -> PathBuf {
     uri.strip_prefix("file://").unwrap_or_else(|| panic!("{uri} is not a local directory")).into()
 }
 
-/// Two members with a disk each, the dataset `tree` on that of `a`, the Storage `there` on that of `b`.
+/// Starts the members `a` and `b` with a disk each. Creates the dataset `tree` on the disk of `a`, and the Storage
+/// `there` on the disk of `b`.
 fn two_disks(federation: &mut Federation, arguments: &[&str]) -> PathBuf {
     two_disks_of(federation, [arguments, arguments])
 }
@@ -48,7 +49,7 @@ fn two_disks_of(federation: &mut Federation, arguments: [&[&str]; 2]) -> PathBuf
     source
 }
 
-/// Slow enough to be killed three times in mid-copy, however fast the machine is.
+/// Limits the link from `a` to `b` to 8 MiB/s, so that even on a fast machine a copy lasts long enough for three kills.
 fn slow(federation: &Federation) {
     let link = "apiVersion: fluvial.io/v1alpha1\nkind: Link\nmetadata: { name: slow }\n\
                 spec: { from: a, to: b, bandwidthBytesPerSecond: 8388608 }\n";
@@ -112,7 +113,7 @@ fn non_listening_source_agent_dials_the_reader() {
 #[test]
 fn unreachable_source_agent_dials_out_and_cancel_cleans_up() {
     let mut federation = Federation::start(1, &[]);
-    // As behind a NAT: it listens for its own nodes, at an address that other clusters cannot reach.
+    // Simulate a NAT: agent `a` listens for its own nodes, at an address that other clusters cannot reach.
     let inside: &[&str] = &["--listen", "127.0.0.1:0", "--advertise", "127.0.0.1:9"];
     let source = two_disks_of(&mut federation, [inside, &["--listen", "127.0.0.1:0"]]);
     let api = federation.api.clone();
@@ -141,7 +142,7 @@ async fn a_hub_whose_relay_is_off_refuses_an_agent_that_asks_for_one() {
     tls.alpn_protocols = vec![ALPN_SPLICE.to_vec()];
     let address = federation.urls[0].trim_start_matches("https://");
     let tls = Arc::new(tls);
-    // A hub that is still starting refuses for another reason.
+    // Retry until the hub refuses because relaying is off. While it is still starting, it refuses for another reason.
     wait_for_async(DEADLINE, "the hub's refusal", async || {
         let hub = Box::pin(fluvial_hub::peers::dial(address, tls.clone())).await.unwrap();
         let refusal = Box::pin(splice::request(hub, &[])).await.err().map(|error| error.to_string());
@@ -159,7 +160,7 @@ fn relay_without_a_listener_or_a_relaying_hub_has_no_route_and_suggests_listen()
     let refused = api.fluvial(&["migrate", "tree", "--to", "there", "--dry-run"]).unwrap_err();
     assert!(refused.contains("--relay-limit is off") && refused.contains("--listen"), "{refused}");
 
-    // Once it listens, the same migration has a route.
+    // Once agent `a` listens for connections, the same migration finds a route.
     federation.kill_member("a");
     federation.member_arguments = vec!["--listen".to_owned(), "127.0.0.1:0".to_owned()];
     federation.run_member("a");

@@ -4,9 +4,11 @@ use fluvial_tests::bed::{repo_root, script};
 
 /// Regression seeds: each fails in a different way with the program of commit 8ffc5f30.
 const SEEDS: [&str; 10] = ["27", "4", "10", "15", "33", "46", "86", "100", "305", "4864"];
-/// Protects a dataset, is refused a cutover from a source that is not lost, drains a Storage, and adopts in a new fleet.
+/// The seed of a command sequence that protects a dataset, attempts a cutover that is refused because the source is not
+/// lost, drains a Storage, and adopts the copies in a new fleet.
 const RECOVERY_SEED: &str = "1031065";
-/// Together, these seeds damage a protected source, lose it during a pass, unmount a Storage, and roll back.
+/// Seeds of command sequences that together damage a protected source, lose it during a sync, unmount a Storage, and
+/// roll back.
 const SURVIVAL_SEEDS: [&str; 2] = ["2000006", "2000215"];
 
 #[test]
@@ -35,7 +37,7 @@ fn restore_points_hold_after_a_second_mishap() {
     assert!(status.success(), "sequences: {status}");
 }
 
-/// Together, these seeds have every kind of step on locations.
+/// Seeds of command sequences that together cover every kind of step on folders and URIs.
 const LOCATION_SEEDS: [&str; 10] = ["2", "3", "4", "5", "6", "7", "8", "9", "10", "11"];
 
 #[test]

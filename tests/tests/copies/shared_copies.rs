@@ -20,12 +20,12 @@ use serde_json::json;
 
 use crate::members::old_agents::{channel_of_node, session_reporting};
 
-/// The cluster, and the machine of its agent.
+/// The name of the cluster, which is also the name of its agent's machine.
 const AGENT: &str = "a";
 /// The target refuses all requests of this node.
 const STRANGER: &str = "stranger";
 const SECRET: &str = "the-secret-of-the-source";
-/// The claim object, which records the mirror's owner.
+/// The number of objects in the target besides the dataset's files: the one record of the copy's owner.
 const CLAIM: usize = 1;
 const ALL: usize = usize::MAX;
 const MEDIUM: usize = 256 << 10;
@@ -91,7 +91,7 @@ fn environment(machine: &str) -> Vec<(String, String)> {
 }
 
 impl Bed {
-    /// The dataset has a file of each size, in this order.
+    /// Starts the fixture with these nodes, and a dataset that has one file for each of `sizes`, in that order.
     fn start(nodes: &[&str], sizes: impl Iterator<Item = usize>) -> Self {
         let source = MemoryS3::start();
         let gate = Arc::new(Mutex::new(Gate::default()));
@@ -150,7 +150,7 @@ impl Bed {
         self.federation.api.wait_until("datamigrate", "copy", "/status/progress/nodes", |nodes| nodes == machines);
     }
 
-    /// Waits until the target holds a write of this machine.
+    /// Waits until the target store is holding back a write from this machine, and returns that write.
     #[track_caller]
     fn held_write(&self, machine: &str, is_part: bool) -> Write {
         wait_for(DEADLINE, "a write to be held", || {
@@ -160,7 +160,7 @@ impl Bed {
         })
     }
 
-    /// The files that the target has taken whole from these machines.
+    /// Returns the paths of the files that these machines have uploaded to the target in a single request.
     fn written_by(&self, machines: &[&str]) -> BTreeSet<String> {
         let is_theirs = |write: &&Write| !write.is_part && machines.contains(&write.machine.as_str());
         self.gate().passed.iter().filter(is_theirs).map(|write| write.path.clone()).collect()
@@ -271,7 +271,7 @@ fn a_link_limits_all_nodes_together_and_cancelling_stops_them() {
     bed.run("migrate set --to far --name copy");
     wait_for(DEADLINE, "each machine to copy for a while", || {
         let counts = machines.map(|machine| bed.written_by(&[machine]).len());
-        // A copy may be one file ahead, and has a small burst.
+        // Allow two files above the rate limit, because a copy may be one file ahead and has a small burst.
         let allowed = started.elapsed().as_secs_f64() * FILES_PER_SECOND as f64 + 2.0;
         assert!(counts.iter().sum::<usize>() as f64 <= allowed, "{counts:?} are more than {allowed} files");
         if counts.iter().all(|count| *count >= FILES_PER_SECOND) { Ok(()) } else { Err(counts) }
@@ -316,7 +316,7 @@ fn parallelism_bounds_all_nodes_together_and_pausing_stops_them() {
 // Promise: migrations/left-out
 #[test]
 fn a_node_is_left_out_if_it_is_old_does_not_listen_or_means_another_store() {
-    // A smaller copy would not be spread over nodes.
+    // Use 260 files, because a smaller copy would not be spread over nodes.
     let bed = Bed::start(&[], [MEDIUM; 260].into_iter());
     let all = features::supported;
     let older = all().into_iter().filter(|feature| feature != features::SHARED_COPIES).collect();

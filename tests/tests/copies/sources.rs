@@ -38,13 +38,13 @@ fn a_dataset_on_hdfs_goes_to_s3_and_to_a_path_and_is_mounted() {
     .unwrap();
     api.s3_storage("s3", "onprem", "bucket/homes", &minio);
     api.path_storage("disk", "onprem", &up.folder().join("disk"));
-    // Straight from HDFS, before there is any home.
+    // No copy exists yet, so this mount reads directly from HDFS.
     let mounted = Mounted::new(api, "tree", up.folder().join("mounted"));
     assert_eq!(tree::difference(&source, &up.folder().join("mounted")), "");
     mounted.end(api);
 
     api.fluvial(&["migrate", "tree", "--to", "s3", "--verify", "read-back", "--wait", "--timeout", "120s"]).unwrap();
-    // A home is preferred over the sources, so this copy reads from S3.
+    // A copy in a Storage is preferred over the sources, so this migration reads from S3.
     api.fluvial(&["migrate", "tree", "--to", "disk", "--wait", "--timeout", "120s"]).unwrap();
 
     let home = api.home("tree", "disk");

@@ -59,7 +59,7 @@ fn until_file(path: &Path, contents: &str) {
     });
 }
 
-/// The dataset `d` of the files `0` to `9`, and the Storages `one` and `two`.
+/// Creates the dataset `d` with the files `0` to `9`, and the Storages `one` and `two`.
 fn small_dataset(api: &Api, folder: &Path) -> PathBuf {
     let source = folder.join("source");
     fs::create_dir_all(&source).unwrap();

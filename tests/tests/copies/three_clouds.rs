@@ -18,7 +18,7 @@ use crate::stand_ins::recorded::{BUCKET, lock};
 use crate::stand_ins::tokens::Tokens;
 
 const OUTAGE: Duration = Duration::from_secs(15);
-/// Shorter than the outage, so that each leg outlasts a token.
+/// The lifetime of an access token. It is shorter than the outage, so that a token expires during each migration.
 const TOKEN_LIFE: Duration = Duration::from_secs(12);
 const LARGE: usize = (32 << 20) + 1;
 const SMALL: usize = 1000;
@@ -30,11 +30,11 @@ struct Traffic {
     downloaded: usize,
     uploaded: usize,
     parts: usize,
-    /// The second part that is uploaded begins an outage.
+    /// When the store's simulated outage began. The upload of the second part starts it.
     outage: Option<Instant>,
-    /// Further parts are refused after the outage too.
+    /// Whether the proxy keeps refusing uploaded parts after the outage has ended.
     refuses_parts: bool,
-    /// Downloads end in the middle of the large file.
+    /// Whether the proxy refuses range downloads once two thirds of the large file's size has been downloaded.
     refuses_ranges: bool,
     is_stuck: bool,
 }
@@ -45,7 +45,7 @@ struct Store {
 }
 
 impl Store {
-    /// A proxy for `endpoint`. `forward` decides on requests that are no downloads and meet no fault.
+    /// Starts a proxy for `endpoint`. `forward` handles each request that is neither a download nor hit by a fault.
     fn new(endpoint: &str, forward: impl Fn(&ProxiedRequest) -> Act + Send + Sync + 'static) -> Self {
         let port = url::Url::parse(endpoint).unwrap().port().unwrap();
         let traffic = Arc::<Mutex<Traffic>>::default();

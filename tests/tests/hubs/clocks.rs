@@ -17,7 +17,7 @@ const HOUR: i64 = 3600;
 fn wrong_by(federation: &Federation, hub: usize, name: &str) -> i64 {
     wait_for(DEADLINE, "a namespace to be created", || {
         match federation.on(hub, &["create", "namespace", name]) {
-            // Created by an earlier attempt whose reply was lost.
+            // An earlier attempt created the namespace, but its reply was lost.
             Err(output) if output.contains("already exists") => Ok(output),
             answer => answer,
         }

@@ -12,13 +12,13 @@ use fluvial_tests::federation::{DEADLINE, Federation};
 use fluvial_tests::random::{Random, seed};
 use fluvial_tests::wait::wait_for;
 
-/// A substring of every register record.
+/// Text that occurs in every stored record of the registers, which are the objects that the test's clients write.
 const NEEDLE: &[u8] = b"register-";
 
-/// One way to damage a replica, which lies in `store`.
+/// One way to damage a hub's replica: a description, and a function that applies it to the hub's `store` directory.
 type Damage = (&'static str, fn(&Path));
 
-/// Each of these corrupts needed data and must be detected.
+/// The kinds of damage to try. Each corrupts data that the hub needs, so the hub must detect it.
 const DAMAGE: [Damage; 7] = [
     ("a bit is flipped in every record", |store| {
         for file in ["log.db", "log.db-wal"] {

@@ -22,7 +22,7 @@ fn stops_by_itself(federation: &mut Federation, hub: usize, words: &str) -> Stri
             other => Err(other),
         }
     });
-    // `/readyz` shows the failure at once; another task logs it.
+    // `/readyz` shows the failure immediately, but another task logs it, so wait for the log line.
     wait_for(DEADLINE, "the reason in the hub's log", || {
         let process = format!("hub-{hub}");
         if federation.log(&process).contains(words) { Ok(()) } else { Err(federation.last_log_lines(&process)) }
@@ -96,7 +96,7 @@ fn leader_with_hung_disk_steps_down_and_recovers() {
         federation.disks[leader - 1].thaw();
         follows(federation, leader);
         assert_eq!(federation.hub_process(leader), process, "the hub should recover without a restart");
-        // Twice what an idle machine needs, because tests run in parallel.
+        // Allow twice the time that an idle machine needs, because tests run in parallel.
         assert!(within < HUNG_LEADER * 2, "the hub remained leader for {within:?}");
         format!("another hub took over {within:?} after the leader's disk hung")
     });
@@ -123,7 +123,7 @@ fn follower_with_hung_disk_does_not_block_writes() {
 fn one_slow_disk_does_not_stall_writes() {
     let mut federation = Federation::start_on_disks(3);
     under_fault(&mut federation, None, |federation, clients| {
-        // The leader's disk too: the two followers form a quorum without it.
+        // Slow down a follower's disk, and then the leader's. The other two hubs form a quorum in both cases.
         let mut slow = Vec::new();
         for hub in [other_than(federation.leader()), federation.leader()] {
             let since = Instant::now();

@@ -60,7 +60,7 @@ fn etcd_backed_hubs_survive_hub_and_etcd_member_kills() {
     // Kill and restart the etcd members one at a time.
     for member in 0..3 {
         etcd.kill(member);
-        // A write that etcd forwards to its dead leader has an unknown outcome.
+        // Wait until etcd has a leader again, because a write that it forwards to a dead leader has an unknown outcome.
         etcd.wait();
         scanned(&one, &format!("without-{member}"), &folder);
         etcd.run(member);
@@ -87,7 +87,7 @@ fn etcd_backed_hubs_survive_hub_and_etcd_member_kills() {
         if rows.as_array().is_some_and(|rows| rows.len() == 5) { Ok(()) } else { Err(rows.to_string()) }
     });
 
-    // All members at once: nothing is lost, and nothing has to be started again.
+    // Kill all etcd members together. Once they are back, no data is lost and no hub needs a restart.
     for member in 0..3 {
         etcd.kill(member);
     }
@@ -147,7 +147,7 @@ fn hub_reports_etcd_misconfiguration() {
     let wrong = make("wrong", "127.0.0.1:2379");
     let error = fluvial(&["hub", "run", "--data-dir", &wrong]).unwrap_err();
     assert!(error.contains("must be http://HOST:PORT or https://HOST:PORT"), "{error}");
-    // The key prefix belongs to another fleet.
+    // A hub refuses to start if its key prefix in etcd belongs to another fleet.
     etcd.ctl(&["put", "/fluvial/meta/fleet", "theirs"]).unwrap();
     let taken = make("taken", endpoint);
     let error = fluvial(&["hub", "run", "--data-dir", &taken]).unwrap_err();
@@ -174,7 +174,7 @@ fn a_hub_neither_stores_nor_logs_the_etcd_password() {
     federation.api.fluvial(&["namespace", "create", "team"]).unwrap();
     federation.stop_hub(1);
 
-    // The folder has the hub's data directory and its log.
+    // Search the hub's data directory and log. They must contain the path of the password file, but not the password.
     let grep = |text: &str| Command::new("grep").args(["-rqaF", "-e", text]).arg(federation.folder()).status().unwrap();
     assert!(grep(&file).success(), "the hub should remember where the password is");
     assert_eq!(grep(PASSWORD).code(), Some(1));

@@ -111,7 +111,7 @@ fn ca_rotation_under_load_drops_no_requests() {
     assert_ne!(next, before);
     issued_by(&federation, &[1, 2, 3], &["alpha"], &next);
     more(&federation, &clients, "writes with the new CA in use");
-    // Clients that know only the old CA: an agent that was down, and one joining with an earlier token.
+    // Agents that know only the old CA can still connect: one that was down, and one that joins with an earlier token.
     federation.run_member("gamma");
     federation.join_member("beta", &early).unwrap();
     federation.run_member("beta");
@@ -235,7 +235,7 @@ fn secret_key_rotates_during_writes_and_the_old_key_is_retired() {
         assert_ne!(data_key(&federation, hub), former);
         assert_eq!(data_key(&federation, hub), data_key(&federation, 1));
     }
-    // They remain readable after a full restart, and on a hub that joins later.
+    // The Secrets remain readable after all hubs restart, and on a hub that joins later.
     for hub in 1..=3 {
         federation.kill_hub(hub);
     }
@@ -243,7 +243,8 @@ fn secret_key_rotates_during_writes_and_the_old_key_is_retired() {
         federation.run_hub(hub);
     }
     federation.until_voters(1, 3);
-    // Hub 1 lists the voters from its own log, even before the others are up.
+    // Wait for each hub to serve. The list of voters is not proof enough, because hub 1 takes it from its own log
+    // before the others are up.
     for hub in 1..=3 {
         follows(&federation, hub);
     }

@@ -60,8 +60,8 @@ fn snapshot_transfer_survives_kills_of_either_end_under_load() {
         let away = other_than(leader);
         federation.kill_hub(away);
         let other = 6 - leader - away;
-        // Any later snapshot is at least as new as the dead hub's log. Once one is this much newer, the entries that
-        // hub lacks are purged: 50 are kept, and they are purged 256 at a time.
+        // Write until the live hubs can purge log entries that the dead hub lacks. Their next snapshot covers the dead
+        // hub's whole log. A snapshot 310 entries later suffices, because hubs keep 50 entries and purge 256 at a time.
         let since = snapshot(federation, leader).max(snapshot(federation, other));
         let made = |federation: &Federation, min: u64, clients: &Clients| {
             while snapshot(federation, leader).min(snapshot(federation, other)) < min {
@@ -152,7 +152,7 @@ fn membership_changes_survive_kills_under_load() {
         let fourth = federation.add_hub();
         federation.until_voters(1, 4);
         more(federation, clients, "writes with four hubs");
-        // The leader leaves.
+        // Remove the leader from the federation, and wait for a new one.
         let leader = a_later_one_leads(federation);
         federation.remove_hub(1, leader).unwrap();
         wait_for_new_leader(federation, 1, leader);

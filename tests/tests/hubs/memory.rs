@@ -1,4 +1,4 @@
-//! Each place where a user's input sets a size, tried on a hub whose memory is capped.
+//! Sends every kind of request whose memory use depends on user input to a hub with a memory limit.
 
 use std::process::Command;
 
@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 const DATASETS: &str = "/apis/data.fluid.io/v1alpha1/namespaces/default/datasets";
 const FLOWS: &str = "/apis/fluvial.io/v1alpha1/namespaces/default/dataflows";
 const QUERY: &str = "/apis/fluvial.io/v1alpha1/query";
-/// Without a budget, each case below takes more than this.
+/// The limit on the hub's memory. Without the hub's own memory budget, each test case would exceed it.
 const CAP_BYTES: u64 = 512 << 20;
 
 fn call(method: Method, path: &str, content_type: &'static str, body: String) -> Call {
@@ -33,7 +33,7 @@ fn large_rows(count: usize) -> Call {
     query(&format!("{numbers} select repeat('a', 100000) from n"))
 }
 
-/// A capped hub, its administrator, and the editor `ann`.
+/// A hub with a memory limit, and clients for its administrator and the editor `ann`.
 struct Hub {
     federation: Federation,
     ann: Api,

@@ -111,7 +111,7 @@ fn an_agent_finds_a_hub_restored_elsewhere_and_later_joins_a_new_fleet() {
     });
     hub.kill();
 
-    // The agent still runs while it joins.
+    // Join the agent's data directory to a new fleet while the agent is still running.
     let new = Federation::start(1, &[]);
     let token = new.token(&["--cluster", "a"]);
     let data_dir = lost.member_dir("a").display().to_string();

@@ -67,7 +67,7 @@ fn files(folder: &Path) -> BTreeMap<PathBuf, u64> {
     while let Some(folder) = waiting.pop() {
         for entry in fs::read_dir(folder).unwrap().flatten() {
             let data = match entry.metadata() {
-                // The agent has removed the file since it was listed.
+                // Skip a file that the agent has removed since it was listed.
                 Err(error) if error.kind() == ErrorKind::NotFound => continue,
                 data => data.unwrap(),
             };
@@ -176,7 +176,7 @@ fn agents_keep_their_data_across_a_hub_restore() {
     let last = revision(&api.get("link", "after").unwrap());
     let held = cached(&federation, "a");
     assert!(held.len() >= 21, "{held:?}");
-    // A watch that is open when the hub is lost.
+    // Start a watch that will still be open when the hub is lost.
     let mut watch = Command::new(bed_bin("kubectl"))
         .arg("--kubeconfig")
         .arg(&api.kubeconfig)
@@ -248,7 +248,7 @@ fn agents_keep_their_data_across_a_hub_restore() {
     wait_for(DEADLINE, "the restored hub to respond", || restored.kubectl(&["get", "namespace", "default"]));
     welcomed(&federation, "a", 2);
 
-    // Ending the grace period removes exactly what the hub does not know.
+    // Ending the grace period after the restore makes agents remove exactly what the restored hub does not know.
     lost_reader.reads_on();
     lost_reader.end();
     let output = restored.fluvial(&["hub", "snapshot", "settle"]).unwrap();

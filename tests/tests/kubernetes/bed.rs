@@ -60,7 +60,7 @@ fn pod_runs_on_a_real_node_and_is_cleaned_up() {
     let mut cluster = Cluster::start();
     let node = cluster.node("one");
 
-    // Logs, exec, and the API server's in-cluster DNS name.
+    // Check that `kubectl logs` and `kubectl exec` work, and that a pod reaches the API server by its DNS name.
     let command = json!(["sh", "-c", "echo from the pod; sleep 1000000"]);
     cluster.create(&pod("real", &json!({ "image": BUSYBOX, "command": command }), &json!([]))).unwrap();
     wait_for_phase(&cluster, &node, "real", "Running");

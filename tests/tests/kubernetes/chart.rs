@@ -206,7 +206,7 @@ fn the_usual_values_reach_the_agents_pods() {
             has(&pod["tolerations"], &wanted["tolerations"][0]) && has(&pod["containers"][0]["env"], &values["env"][0])
         );
         assert_eq!(pod["containers"][0]["resources"]["limits"], wanted["resources"]["limits"]);
-        // The user's term narrows the chart's own, and does not replace it.
+        // A user's node affinity term narrows the chart's own term, and does not replace it.
         let terms =
             &pod["affinity"]["nodeAffinity"]["requiredDuringSchedulingIgnoredDuringExecution"]["nodeSelectorTerms"];
         let rules = terms[0]["matchExpressions"].to_string();

@@ -26,7 +26,7 @@ fn a_copy_uses_the_pods_of_all_nodes_and_outlives_one() {
     api.s3_dataset("set", "source", &source);
     let storage = ["storage", "create", "far", "--cluster=k", "--uri=s3://target", "--cloud=far"];
     api.fluvial_with(&storage, &s3_options(&target)).unwrap();
-    // The copy cannot end until the Link is widened.
+    // Limit the Link's bandwidth, so that the copy cannot finish until the test raises the limit.
     let limit = |rate: u64| {
         let spec = format!("{{from: '*', to: 'cloud:far', bandwidthBytesPerSecond: {rate}}}");
         api.apply(&format!("{{apiVersion: fluvial.io/v1alpha1, kind: Link, metadata: {{name: line}}, spec: {spec}}}"))

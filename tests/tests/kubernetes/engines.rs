@@ -18,7 +18,7 @@ const LONG: Duration = Duration::from_secs(240);
 const IMAGE: &str = "docker.io/local/engines:1";
 const SYSTEM: &str = "--namespace=fluvial-system";
 const ENGINE_OBJECTS: &str = "app.kubernetes.io/name=fluvial-engine";
-/// The data is what `seq` prints up to this number.
+/// The number of lines in the test file, which is the output of `seq` up to this number.
 const LINES: u32 = 800_000;
 
 struct Bed {
@@ -103,7 +103,8 @@ fn vineyard_shares_objects_between_nodes_and_recovers() {
     remove(bed);
 }
 
-/// An upgrade of the agents restarts no engine, and the files of `cases` can still be read.
+/// Restarts the agents as an upgrade does. Checks that no engine restarts, and that the files of `cases` can still be
+/// read.
 fn restart_agents(bed: &Bed, cases: &[Case<'_>]) {
     let gateway = bed.gateway();
     gateway.until_serving();
@@ -143,7 +144,7 @@ fn reports_a_restart(juicefs: Case<'_>) {
     });
 }
 
-/// Nothing is left once the datasets are deleted.
+/// Deletes the datasets, and checks that no engine object, directory or mount is left.
 fn remove(bed: &Bed) {
     bed.kubectl(&["delete", "pods,datasets", "--selector=app!=redis", "--wait=false"]);
     bed.until_none(ENGINE_OBJECTS);
@@ -178,14 +179,14 @@ fn explains_what_does_not_serve(bed: &Bed) {
     bed.until_none("fluvial.io/dataset=broken");
 }
 
-/// The store's two keys, as options with these names.
+/// Builds two options with these names, which take the access key and the secret key from the Secret `store`.
 fn keys([access, secret]: [&str; 2]) -> Value {
     let option = |name, key| json!({ "name": name, "valueFrom": { "secretKeyRef": { "name": "store", "key": key } } });
     json!([option(access, "access_key_id"), option(secret, "secret_access_key")])
 }
 
 impl Bed {
-    /// Starts a cluster whose engine image has these programs, and applies the gateway.
+    /// Starts a cluster whose engine image has these programs, and creates the CacheRuntime that serves as a gateway.
     fn start(programs: &[&'static str]) -> Self {
         let programs = [programs, &["rclone"]].concat();
         let image = std::thread::spawn(move || {
@@ -326,7 +327,8 @@ impl Case<'_> {
         self.bed.installation.cluster.kubectl(&["exec", &format!("{}-{node}", self.name), "--", "sh", "-c", script])
     }
 
-    /// A read may fail while an engine restarts, but must never return other data.
+    /// Reads the test file in the pod on `node`, and checks its digest. A failed read is retried, since an engine may
+    /// be restarting, but wrong data fails the test.
     fn read(self, node: &str) {
         let digest = wait_for(LONG, self.name, || self.exec(node, "sha256sum < /data/numbers"));
         assert_eq!(digest, self.bed.digest, "{} on {node}", self.name);
@@ -375,7 +377,8 @@ impl Case<'_> {
         assert_eq!(self.component(role, "/spec/containers/0/resources/limits/memory"), "2Gi", "{}", self.name);
     }
 
-    /// The steps for an engine with files. The component with this role is killed and edited.
+    /// Runs the acceptance steps for an engine that serves files: load, read, kill, scale and edit. `role` names the
+    /// component to kill and edit.
     fn accept(self, role: &str) {
         self.until_serving();
         self.until_status("fileNum", "1");

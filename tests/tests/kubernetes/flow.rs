@@ -1,4 +1,5 @@
-//! The example of a flow, with a Kubernetes cluster as the lab: its pods read the texts and write the model.
+//! Runs the flow of `deploy/examples/training.yaml` in a real Kubernetes cluster, whose pods read the training texts
+//! and write a model.
 
 use fluvial_tests::federation::DEADLINE;
 use fluvial_tests::kubernetes::{Image, Installation};
@@ -22,7 +23,8 @@ fn training_example_runs_in_pods_and_writes_back_its_output() {
     store.create_bucket("lab");
     store.put_object("corpus", "books/one", b"the cat sat on the mat and the cat slept");
     store.put_object("corpus", "letters/two", b"on the mat the cat dreamed");
-    // HDFS listens only on the host's loopback, out of the pods' reach.
+    // Replace the example's HDFS source by a bucket, because pods cannot reach the test's HDFS on the host's loopback
+    // address.
     let letters = "      options: { user_name: hdfs }\n";
     let books = TRAINING.split_once("      path: /books\n").and_then(|(_, rest)| rest.split_once("    - mountPoint"));
     let (keys, _) = books.expect("the books mount should have credentials");
@@ -58,7 +60,8 @@ fn training_example_runs_in_pods_and_writes_back_its_output() {
     uses_the_sdk_in_a_pod(&bed);
 }
 
-/// A pod signs in with a mounted Secret, reads its volume, and runs a function in another pod.
+/// Checks that the Python SDK works in a pod: it signs in with a mounted Secret, reads its volume, and runs a function
+/// in another pod.
 fn uses_the_sdk_in_a_pod(bed: &Installation) {
     let kubeconfig = format!("--from-file=kubeconfig={}", bed.federation.api.kubeconfig.display());
     bed.cluster.kubectl(&["create", "secret", "generic", "hub", &kubeconfig]).unwrap();

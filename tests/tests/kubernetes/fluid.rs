@@ -39,7 +39,7 @@ fn adopt(cluster: &Cluster, options: &[&str]) -> (bool, String) {
     (output.status.success(), String::from_utf8(output.stdout).unwrap() + &String::from_utf8(output.stderr).unwrap())
 }
 
-/// Fluid's own definition has no label, and a status without Fluvial's fields.
+/// Makes the Dataset CRD look like the one that Fluid installs, which lacks Fluvial's label and status fields.
 fn define_datasets_as_fluid(cluster: &Cluster) {
     kubectl(cluster, "label crd datasets.data.fluid.io app.kubernetes.io/part-of-");
     let status = "/spec/versions/0/schema/openAPIV3Schema/properties/status";
@@ -149,7 +149,7 @@ fn leaves_fluid(cluster: &Cluster) {
     cluster.wait_until("dataset", "late", "/status/conditions", |all| all.to_string().contains("delete Fluid's claim"));
     kubectl(cluster, "delete dataset late --timeout=60s");
 
-    // It also writes statuses where Fluid's definition was left in place.
+    // The agent also writes statuses in a cluster that still has Fluid's own CRD.
     define_datasets_as_fluid(cluster);
     cluster.wait_until("dataset", "set", "/status", |status| status["root"].is_null());
     kubectl(cluster, "delete alluxioruntime set --timeout=60s");
@@ -172,7 +172,7 @@ fn upgrades_keep_their_access(cluster: &Cluster) {
     };
     assert!(helm("hub=h").contains("reads only the Secrets that a namespace grants"));
     until_it_reads(false);
-    // This creates the binding that earlier releases had.
+    // Install with `readAllSecrets`, which creates the role binding that earlier releases had.
     helm("hub=h,readAllSecrets=true");
     assert!(helm("hub=h").contains("may read every Secret"));
     let manifest = cluster.fluvial(&["member", "manifest", "--hub=h", "--token=t", "--namespace=agent"]).unwrap();

@@ -36,7 +36,7 @@ impl Bed {
         stdout_of(helm.output().unwrap()).unwrap();
     }
 
-    /// A volume for this claim, in a directory of the node.
+    /// Creates a PersistentVolume for this claim, in a directory of the node.
     fn volume(&self, claim: &str) {
         let path = format!("/var/lib/kubelet/disks/{claim}");
         fs::create_dir_all(self.node.path(&path)).unwrap();
@@ -153,7 +153,7 @@ fn the_hubs_chart_forms_a_fleet_that_outlives_its_pods_and_volumes() {
         api.wait_long(LONG, "cluster", name, "/status/state", |state| state == "Ready");
     }
 
-    // Syncs follow each other while the leader's pod is deleted, and through a rolling upgrade.
+    // Run one sync after another while the leader's pod is deleted, and during a rolling upgrade.
     let source = folder.join("source");
     let copy = folder.join("archive");
     tree::make(&source, 1, 20, 10_000);

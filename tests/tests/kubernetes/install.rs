@@ -19,10 +19,10 @@ use sha2::{Digest as _, Sha256};
 const LONG: Duration = Duration::from_secs(90);
 const NAMESPACE: &str = "--namespace=fluvial-system";
 const AS_AGENT: &str = "--as=system:serviceaccount:fluvial-system:fluvial-member";
-/// Resources that change on their own.
+/// The resources that change on their own, and are therefore left out when the cluster's states are compared.
 const TRANSIENT: [&str; 4] = ["events", "events.events.k8s.io", "leases.coordination.k8s.io", "componentstatuses"];
 
-/// What others see of each object of a cluster: labels, annotations, owners, and, of nodes, which drivers they have.
+/// Returns the labels, annotations and owners of each object in a cluster, and the CSI drivers of each node.
 fn objects(cluster: &Cluster) -> BTreeMap<String, Value> {
     let kinds = cluster.kubectl(&["api-resources", "--verbs=list", "--output=name"]).unwrap();
     let kinds: Vec<&str> = kinds.lines().filter(|kind| !TRANSIENT.contains(kind)).collect();
@@ -39,16 +39,16 @@ fn objects(cluster: &Cluster) -> BTreeMap<String, Value> {
 
 /// The agent's permissions that this test does not exercise.
 const UNUSED: [&str; 41] = [
-    // Used only alongside Fluid.
+    // The agent needs this permission only in a cluster that also runs Fluid.
     "create dataloads.data.fluid.io",
-    // Needed for a server-side apply that creates the object.
+    // The agent needs these permissions for a server-side apply that creates the object.
     "create dataprocesses.data.fluid.io",
     "create datasets.data.fluid.io",
     "create deployments.apps",
     "create jobs.batch",
     "create persistentvolumeclaims",
     "create persistentvolumes",
-    // Demanded of whoever sets an object's owner, by clusters such as OpenShift.
+    // Clusters such as OpenShift require the permission to delete an object from whoever sets its owner.
     "delete alluxioruntimes.data.fluid.io",
     "delete cacheruntimes.data.fluid.io",
     "delete efcruntimes.data.fluid.io",
@@ -60,9 +60,9 @@ const UNUSED: [&str; 41] = [
     "delete roles.rbac.authorization.k8s.io",
     "delete thinruntimes.data.fluid.io",
     "delete vineyardruntimes.data.fluid.io",
-    // Only in a namespace with a ResourceQuota.
+    // The agent needs this permission only in a namespace with a ResourceQuota.
     "list limitranges",
-    // Same code path as DataLoads.
+    // The agent uses these permissions in the same code as those for DataLoads, which the test does exercise.
     "delete databackups.data.fluid.io",
     "delete datamigrates.data.fluid.io",
     // The test uses one runtime kind; the others get their status the same way.
@@ -156,7 +156,7 @@ fn a_cluster_joins_by_one_command_and_leaves_no_trace() {
     bed.cluster.apply(&dataset("set", &store)).unwrap();
     reads_by_itself(&bed, &expected);
 
-    // A host directory, scanned by its node.
+    // A dataset in a host directory is scanned by the node that has the directory.
     let folder = "/var/lib/fluvial/local/own";
     fs::create_dir_all(bed.node.path(folder)).unwrap();
     fs::write(bed.node.path(folder).join("file"), "of this machine").unwrap();
@@ -195,7 +195,7 @@ fn a_cluster_joins_by_one_command_and_leaves_no_trace() {
         other => Err(format!("{other:?}")),
     });
 
-    // Rolling restart, as in an upgrade.
+    // Restart the node agents and the cluster's agent, as an upgrade does.
     for what in ["daemonset/fluvial-node", "deployment/fluvial-member"] {
         bed.cluster.kubectl(&["rollout", "restart", what, NAMESPACE]).unwrap();
         bed.cluster.kubectl(&["rollout", "status", what, NAMESPACE, "--timeout=60s"]).unwrap();
@@ -261,7 +261,7 @@ fn a_cluster_joins_by_one_command_and_leaves_no_trace() {
     assert_eq!(unused, BTreeSet::from(UNUSED), "all requests made: {:#?}", asked.allowed);
 }
 
-/// A pod can use a sidecar instead of the node agent, and completes when its own containers do.
+/// Checks that a pod can read through a sidecar instead of the node agent, and completes when its own containers do.
 fn reads_by_itself(bed: &Installation, expected: &str) {
     let served_by =
         |pod: &Value| pod["metadata"]["annotations"]["fluvial.io/served-by"].as_str().unwrap_or("nobody").to_owned();
@@ -301,7 +301,7 @@ fn reads_by_itself(bed: &Installation, expected: &str) {
     let killed = bed.node.command("pkill").args(["-KILL", "-f", "node sidecar --claim set"]).status().unwrap();
     assert!(killed.success());
     reads(1);
-    // No leftovers block the pod's teardown.
+    // The killed sidecar must leave nothing behind that blocks the pod's deletion.
     bed.cluster.kubectl(&["delete", "pod", "killed", "--timeout=60s"]).unwrap();
 
     let machine = json!({
@@ -326,7 +326,7 @@ fn reads_by_itself(bed: &Installation, expected: &str) {
     bed.cluster.kubectl(&["delete", "node", "virtual"]).unwrap();
 }
 
-/// DataProcesses run as Jobs, whether created in the cluster or on the hub.
+/// Checks that DataProcesses run as Jobs, whether they are created in the cluster or on the hub.
 fn runs_processes(bed: &Installation, expected: &str) {
     let api = &bed.federation.api;
     let process = ["process", "brought", "--cluster", "k", "--image", BUSYBOX, "--wait", "--timeout", "90s", "--name"];
@@ -438,7 +438,8 @@ fn jobs_reach_secrets_only_with_a_grant(bed: &Installation) {
     }
 }
 
-/// A dataset can use a PVC in its namespace, which an unprivileged pod exports to the nodes.
+/// Checks that a dataset can have a PVC of its namespace as its source. An unprivileged pod exports the PVC to the
+/// nodes.
 fn reads_a_claim(bed: &Installation) {
     let folder = "/srv/disk";
     fs::create_dir_all(bed.node.path(folder).join("models")).unwrap();

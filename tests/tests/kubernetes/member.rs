@@ -75,7 +75,7 @@ fn pods_keep_reading_when_serving_processes_are_killed() {
         stdout_of(member.node.command("kill").arg("-KILL").args(member.mounts().0).output().unwrap()).unwrap();
         member.until_read_again("first", &expected);
     }
-    // The agent opens files, so readers wait until it restarts.
+    // Mounts open files through the agent, so readers wait while it is down and continue after its restart.
     member.agent.take().unwrap().kill();
     member.run_agent();
     member.until_read_again("second", &expected);
@@ -229,7 +229,7 @@ fn dataset_placed_by_the_hub_is_readable_by_pods() {
     assert!(member.cluster.get("dataset", "taken").is_some());
 }
 
-/// A pod and a job read earlier versions of `models` after the dataset has moved on.
+/// Checks that a pod and a job keep reading earlier versions of the dataset `models` after it has changed.
 fn pods_keep_their_version(member: &Member, source: &Path) {
     let api = &member.federation.api;
     let publish = |text: &str| {
@@ -346,7 +346,7 @@ fn fluid_datasets_are_adopted_and_loads_are_delegated() {
         rows if rows == json!([{ "engine": "alluxio", "cached_bytes": 12 << 20 }]) => Ok(()),
         rows => Err(format!("{rows}\n{}", federation.log("member-k"))),
     });
-    // The test plays the part of Fluid's controllers.
+    // Fluid's controllers do not run here, so the test itself reports one load as complete and one as failed.
     for (name, phase) in [("good", "Complete"), ("bad", "Failed")] {
         federation.api.fluvial(&["load", "set", "--name", name, "--path", "large"]).unwrap();
         let mut asked = Value::Null;
@@ -578,7 +578,8 @@ fn runtime_replicas_set_the_number_of_caching_nodes() {
     for node in ["n1", "n2"] {
         federation.add_node("k", node);
     }
-    // A node that connects after a load may displace the worker that holds the data.
+    // Wait for all three nodes first, because a node that connects after a load may displace the worker that holds the
+    // data.
     api.wait_until("cluster", "k", "/status/nodes", |nodes| nodes.as_array().is_some_and(|nodes| nodes.len() == 3));
     let (folder, _) = source(federation.folder().join("source"));
     cluster.apply(&fluids("set", &folder)).unwrap();
@@ -610,7 +611,7 @@ fn runtime_replicas_set_the_number_of_caching_nodes() {
     scale(1);
     keep(1);
 
-    // Only eligible nodes cache it, whatever the replica count.
+    // Only eligible nodes cache the dataset, whatever the replica count.
     let nodes = api.get("cluster", "k").unwrap()["status"]["nodes"].clone();
     let nodes: Vec<&str> = nodes.as_array().unwrap().iter().map(|node| node["node"].as_str().unwrap()).collect();
     assert_eq!(nodes.len(), 3, "{nodes:?}");
@@ -626,7 +627,8 @@ fn runtime_replicas_set_the_number_of_caching_nodes() {
     cluster.kubectl(&["scale", "alluxioruntime", "set", "--replicas=2"]).unwrap();
     let there = cluster.wait_until("alluxioruntime", "set", "/status/workerPhase", |phase| phase == "PartialReady");
     assert_eq!(there["status"]["workerNumberReady"], 1, "{there}");
-    // Scaling out also passes through PartialReady, possibly before the affinity is evaluated.
+    // Wait for the caches themselves. The phase PartialReady proves nothing, since scaling out may reach it before the
+    // affinity is evaluated.
     wait_for(DEADLINE, "the other nodes to drop the dataset", || {
         let rows = api.query("select distinct node from cache_nodes where dataset = 'set' and cached_bytes > 0")?;
         if rows == json!([]) || rows == json!([{ "node": "n2" }]) { Ok(()) } else { Err(rows.to_string()) }

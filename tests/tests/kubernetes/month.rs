@@ -27,7 +27,7 @@ const LONG: Duration = Duration::from_secs(150);
 const RELEASE: &str = "19e4f861";
 const EARLIER_IMAGE: &str = "docker.io/local/fluvial:0";
 const PLATFORM: &str = "--namespace=platform";
-/// What the other application in Fluvial's namespace consists of.
+/// The objects of an unrelated application that shares Fluvial's namespace.
 const OTHER_APPLICATION: [&str; 4] = ["pod/shop", "secret/shop", "persistentvolumeclaim/shop", "resourcequota/team"];
 const MIRROR_BYTES: usize = 24 << 20;
 
@@ -105,7 +105,8 @@ fn pods_read_and_write_through_a_platform_teams_month() {
     assert!(bed.cluster.get("dataset", "images").is_some());
 }
 
-/// Makes the namespace `platform` with another application in it, and quotas that demand limits. Returns [`uids`].
+/// Creates the namespace `platform` with an unrelated application, and quotas that require resource limits. Returns the
+/// [`uids`] of that application's objects.
 fn share_the_namespace(cluster: &Cluster) -> String {
     cluster.kubectl(&["create", "namespace", "platform"]).unwrap();
     for namespace in ["platform", "default"] {
@@ -132,7 +133,7 @@ fn demand_limits(cluster: &Cluster, namespace: &str) {
     cluster.kubectl(&["create", "quota", "team", hard, "--namespace", namespace]).unwrap();
 }
 
-/// The identities of the other application's objects, and whether they are being deleted.
+/// Returns the uids and deletion timestamps of the objects in `OTHER_APPLICATION`.
 fn uids(cluster: &Cluster) -> String {
     let output = "--output=jsonpath={.items[*].metadata.uid} {.items[*].metadata.deletionTimestamp}";
     cluster.kubectl(&[&["get", PLATFORM, output], &OTHER_APPLICATION[..]].concat()).unwrap()

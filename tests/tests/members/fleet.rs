@@ -131,7 +131,8 @@ fn placement_fails_over_permanently_and_leaves_the_silent_cluster_alone() {
     assert_eq!(state_since(&api, "b"), since, "`b` should never have been Suspect");
 }
 
-/// Long filler paths with a searchable prefix.
+/// Returns about `CHANGE_BYTES` bytes of paths, which make an assignment large. Each begins with `name`, so that the
+/// test can recognize the assignment.
 fn paths(name: &str) -> Value {
     let filling = (0..CHANGE_BYTES / 200).map(|n| format!("{name}/{n:0190}"));
     filling.collect::<Vec<_>>().into()
@@ -183,7 +184,7 @@ async fn stalled_member_uses_bounded_memory_and_gets_the_latest_state() {
     fs::create_dir_all(&source).unwrap();
     fs::write(source.join("file"), "content").unwrap();
     let api = federation.api.clone();
-    // Scanned by the only real member.
+    // Create a dataset, which the only real member scans. The other members are simulated.
     tokio::task::block_in_place(|| api.path_dataset("set", &source));
     let hubs = vec![federation.urls[0].trim_start_matches("https://").to_owned()];
     let issuing = CertificateIssuer::of_hub(&federation.hub_dir(1)).unwrap();
@@ -221,7 +222,8 @@ async fn stalled_member_uses_bounded_memory_and_gets_the_latest_state() {
     let read = read_until(&mut slow, &last).await;
     assert!(read < CHANGES, "{read} assignments: superseded ones should not be sent");
 
-    // Nothing was acknowledged, so reconnecting with the old cursor delivers it again.
+    // The stalled member acknowledged nothing, so it receives its assignments again when it reconnects with its old
+    // cursor.
     let epoch = slow.welcome.epoch;
     let cursor = 1;
     drop(slow);

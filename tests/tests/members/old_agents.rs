@@ -23,13 +23,13 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
 
-/// A session that only sends heartbeats, and what its first sync brought.
+/// A simulated agent's session that only sends heartbeats, with the assignments that it received on connecting.
 pub(crate) struct Session {
     pub(crate) assigned: Vec<String>,
     /// The messages that brought these assignments.
     pub(crate) received: Vec<v1::Assign>,
     kept: Vec<String>,
-    /// Epoch and cursor.
+    /// The position in the stream of assignments from which a later session can resume: the epoch and the cursor.
     position: (u64, u64),
     _inbound: tonic::Streaming<v1::HubMessage>,
     _heartbeats: tokio::task::JoinSet<()>,

@@ -38,7 +38,7 @@ fn a_reusable_token_admits_clusters_within_its_limits() {
     let limits = "--reusable --names edge-*,gpus --label tier=edge --max-clusters 4 --approve edge-*";
     let token = fleet.token(&limits.split(' ').collect::<Vec<_>>());
 
-    // Approval by rule, with a cluster name that the hub generates.
+    // The token's rule approves this cluster automatically, and the hub generates its name.
     join(&fleet, "first", &token, "", "1m").unwrap();
     fleet.run_member("first");
     let generated = wait_for(DEADLINE, "the cluster to be ready", || {
@@ -54,7 +54,7 @@ fn a_reusable_token_admits_clusters_within_its_limits() {
     let as_node = ["node", "join", "--hub", &fleet.urls[0], "--token", &token, "--data-dir", node.to_str().unwrap()];
     assert_refused(api.fluvial(&[&as_node[..], &["--node-name=n"]].concat()), "admits only the agent of a cluster");
 
-    // Manual approval. Replacing the spec, as GitOps does, approves nothing.
+    // This cluster needs manual approval. Replacing its spec, as GitOps tools do, does not approve it.
     assert_refused(join(&fleet, "gpus", &token, "gpus", "1s"), "fluvial cluster approve gpus");
     api.kubectl(&["patch", "cluster", "gpus", "--type=merge", r#"--patch={"spec":{"approval":null}}"#]).unwrap();
     assert_refused(join(&fleet, "gpus", &token, "gpus", "1s"), "is not approved yet");
@@ -75,7 +75,7 @@ fn a_reusable_token_admits_clusters_within_its_limits() {
     assert_refused(join(&fleet, "declared", &token, "edge-declared", "1s"), "was denied or removed");
     assert_refused(join(&fleet, "other", &token, "edge-declared", "1s"), "is not approved yet");
 
-    // Two agents race for the last place.
+    // The token allows one more registration, so exactly one of two concurrent joins is refused.
     let outcomes = std::thread::scope(|scope| {
         let fleet = &fleet;
         let token = &token;

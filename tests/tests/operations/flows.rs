@@ -17,7 +17,7 @@ fn operation(kind: &str, name: &str, after: &str, mut spec: Value) -> Value {
     json!({ "apiVersion": "data.fluid.io/v1alpha1", "kind": kind, "metadata": { "name": name, "namespace": "default" }, "spec": spec })
 }
 
-/// All in one file, in this order.
+/// Returns one manifest that lists these objects in this order.
 fn file(items: &[Value]) -> String {
     json!({ "apiVersion": "v1", "kind": "List", "items": items }).to_string()
 }
@@ -54,7 +54,8 @@ fn chain_of_migrations_load_and_backup_runs_in_order() {
     api.fluvial(&vault).unwrap();
 
     let mut there = migration("there", "", "s3");
-    // Dependents must see its completion even with a zero TTL.
+    // Operations that run after this migration must see its completion, although its zero TTL lets it be deleted
+    // immediately.
     there["spec"]["ttlSecondsAfterFinished"] = json!(0);
     let backup = operation("DataBackup", "safe", "DataLoad/warm", json!({ "dataset": "tree", "repository": "vault" }));
     let back = migration("back", "DataMigrate/there", "disk");
@@ -95,7 +96,7 @@ fn dependent_of_an_unsuccessful_operation_reports_it_and_does_not_run() {
     api.path_storage("disk", "onprem", &up.folder().join("disk"));
     api.path_dataset("tree", &source);
 
-    // No cluster holds the dataset: the first one waits until it is cancelled.
+    // No cluster caches the dataset, so the first operation of the chain waits until it is cancelled.
     api.apply(&file(&[
         migration("third", "DataLoad/second", "disk"),
         load("second", "DataLoad/first"),
@@ -206,7 +207,8 @@ fn training_example_flow_runs_end_to_end() {
     ended.unwrap_or_else(|error| panic!("{error}\n{steps}\n{:?}", api.fluvial(&["op", "logs", "training-train"])));
     assert!(steps.contains("all 5 steps have succeeded"), "{steps}");
 
-    // "the cat" is there three times, "on the" and "the mat" twice.
+    // The model counts pairs of words. The training texts contain "the cat" three times, and "on the" and "the mat"
+    // twice each.
     let model = minio.get_object("lab", "models/pairs.json");
     let model: Value = serde_json::from_slice(&model).unwrap();
     assert_eq!(model, json!({ "on": { "the": 2 }, "the": { "cat": 3, "mat": 2 } }));
@@ -361,7 +363,7 @@ fn migrations_queue_for_link_slots_and_pause_outside_its_windows() {
     link(json!([]));
     let storage = ["storage", "create", "origin", "--cluster=a", "--uri"];
     api.fluvial(&[&storage[..], &[&file_uri(&source)]].concat()).unwrap();
-    // Hang the object store so that the first cannot finish before the others queue.
+    // Hang the object store, so that the first migration cannot finish before the others are queued.
     minio.hang();
     for (name, priority, phase) in [("first", "0", "Executing"), ("second", "0", "Pending"), ("third", "5", "Pending")]
     {

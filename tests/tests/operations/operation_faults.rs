@@ -17,14 +17,14 @@ use fluvial_tests::wait::wait_for;
 use serde_json::{Value, json};
 
 const CLUSTERS: [&str; 3] = ["a", "b", "c"];
-/// As many operations as CI has time for.
+/// The default number of operations, which is as many as CI has time for.
 const OPERATIONS: u64 = 10;
 /// Operations per batch. More would only be slower, not a harder test.
 const AT_ONCE: usize = 10;
 /// Timeout for a batch, allowing for the kills.
 const LONG: Duration = Duration::from_secs(120);
 
-/// The test fixture.
+/// The fleet under test, with the random generator that chooses its operations and kills.
 struct World {
     federation: Federation,
     random: Random,
@@ -91,7 +91,7 @@ impl World {
         self.killed += 1;
     }
 
-    /// The operation of this number, with its kind.
+    /// Generates a random operation named after `number`, and returns its kind and manifest.
     fn operation(&mut self, number: usize) -> (&'static str, Value) {
         let name = format!("op-{number}");
         let cluster = CLUSTERS[self.pick(3)];
@@ -123,7 +123,7 @@ impl World {
         (kind, json!({ "apiVersion": version, "kind": kind, "metadata": metadata, "spec": spec }))
     }
 
-    /// A dataset for the next operations, and a cluster that holds it.
+    /// Creates a dataset for the next operations, and places it in a random cluster.
     fn dataset(&mut self, number: usize) {
         let name = format!("set-{number}");
         let cluster = CLUSTERS[self.pick(3)];
@@ -201,7 +201,7 @@ fn every_operation_succeeds_despite_random_kills() {
                 world.kill();
             }
         }
-        // Kill more while the first operations run, then let them finish.
+        // Kill three more hubs or agents while the first operations run, then let the operations finish.
         for _ in 0..3 {
             std::thread::sleep(Duration::from_millis(world.random.below(2000)));
             world.kill();

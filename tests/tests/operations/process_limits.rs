@@ -93,7 +93,7 @@ fn an_open_in_the_mount_of_an_ended_job_does_not_wait() {
     api.wait_until("dataprocess", "job", "/status/reason", |reason| reason == "Running");
     let mounts = api.query("select directory from mounts").unwrap();
     let directory = std::path::Path::new(mounts[0]["directory"].as_str().unwrap());
-    // This keeps the file system alive, as an `open` does that began just before the unmount.
+    // An open directory keeps the file system alive after the unmount, like an `open` call that began just before it.
     let inside = File::open(directory).unwrap();
     let open = || {
         let path = format!("/proc/self/fd/{}/blobs/1", inside.as_raw_fd());

@@ -20,7 +20,7 @@ use serde_json::{Value, json};
 const ANYWHERE: &str = "/mnt";
 const NOBODY: u32 = 65534;
 
-/// Every file below the working directory with its digest, in order.
+/// A shell command that prints the digest of every file below the working directory, in sorted order.
 const SUMS: &str = "find . -type f -exec sha256sum {} + | LC_ALL=C sort";
 
 /// Runs a shell script in `folder` and returns its output.
@@ -178,7 +178,7 @@ fn a_process_outlives_its_agent_and_is_never_run_twice() {
     fs::write(source.join("for all"), "to read").unwrap();
     federation.api.path_dataset("tree", &source);
 
-    // It runs as `nobody` and does not inherit the agent's environment.
+    // The job runs as `nobody`, and does not inherit the agent's environment.
     let script =
         format!("echo begun; sleep 4.53; id -u; env | grep FLUVIAL | grep -vc FLUVIAL_RESULT; cd {ANYWHERE} && {SUMS}");
     begin(&federation.api, "on", &[], &script);
@@ -192,7 +192,7 @@ fn a_process_outlives_its_agent_and_is_never_run_twice() {
     let disk = Disk::new(federation.folder().join("image"), federation.folder().join("disk"), 16);
     begin(&federation.api, "lost", &[], "echo begun; sleep 1000.53");
     disk.start_again();
-    // As if the machine had gone down.
+    // Simulate a crash of the machine, by killing the agent and the job's processes.
     federation.kill_member("m");
     let own = format!("--folder {}", federation.member_dir("m").display());
     for process in [running(|line| line.contains(&own)), running(|line| line.contains("sleep 1000.53"))].concat() {

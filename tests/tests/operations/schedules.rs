@@ -71,7 +71,7 @@ fn schedule_runs_exactly_once_when_leaders_are_killed_at_due_time() {
     let approach = |federation: &Federation, hub: usize, run: i64| {
         let due = real_seconds() + 3;
         clock.shift(start + run * SECONDS - due);
-        // A change makes the leader set its timer again.
+        // Modify the schedule, because that makes the leader reset its timer by the shifted clock.
         let patch = json!({ "metadata": { "annotations": { "run": run.to_string() } } }).to_string();
         let arguments = ["patch", "dataload", "licenses-often", "--type=merge", "-p", &patch];
         wait_for(DEADLINE, "the schedule to be changed", || federation.on(hub, &arguments));
@@ -114,7 +114,7 @@ fn operation_ended_trigger_sees_a_run_that_is_not_the_newest() {
     let up = Up::start(1, &["m"]);
     let api = &up.api;
     tree::make(&up.folder().join("source"), 42, 1, 10);
-    // Nothing caches it, so each load waits until the next one replaces it.
+    // No cluster caches this dataset, so each load waits until the next one replaces it.
     api.path_dataset("tree", &up.folder().join("source"));
     let load = |name: &str, more: &str| {
         let head = "apiVersion: data.fluid.io/v1alpha1, kind: DataLoad";
@@ -134,7 +134,7 @@ fn cancelling_stops_steps_and_runs_and_old_runs_are_deleted() {
     let up = Up::start(1, &["m"]);
     let api = &up.api;
     tree::make(&up.folder().join("source"), 42, 1, 10);
-    // Nothing caches it, so each load waits until it is cancelled.
+    // No cluster caches this dataset, so each load waits until it is cancelled.
     api.path_dataset("tree", &up.folder().join("source"));
 
     let step = "{name: load, kind: DataLoad, spec: {dataset: {name: tree}}}";

@@ -271,7 +271,7 @@ const ALLOWED_DEPENDENCIES: &[AllowedDependencies] = &[
     },
 ];
 
-/// What the pure core may not use, and what it would bring in.
+/// The crates that the pure core (`model`) may not depend on, each with what it would bring in.
 const NOT_IN_MODEL: &[(&str, &str)] = &[
     ("tokio", "a runtime"),
     ("tonic", "networking"),
@@ -282,7 +282,7 @@ const NOT_IN_MODEL: &[(&str, &str)] = &[
     ("tracing", "logging"),
 ];
 
-/// A longer file should be split.
+/// The maximum number of lines in a source file. A longer file should be split.
 const MAX_LINES: usize = 700;
 
 // --- the checks ---------------------------------------------------------------------------------------------------
@@ -313,7 +313,7 @@ fn convention_violations(name: &str, text: &str) -> Vec<String> {
     if code.lines().count() > 1 && !code.starts_with("//!") {
         faults.push(format!("{name}: missing a `//!` header that describes its purpose"));
     }
-    // Spelled in two parts, so that this file does not match itself.
+    // The attribute's name is spelled in two parts, so that this file does not match the check itself.
     if text.contains(concat!("#[", "ignore")) {
         faults.push(format!("{name}: an ignored test checks nothing: fix it or remove it"));
     }

@@ -9,7 +9,7 @@ use fluvial_tests::bed::{fluvial_bin, repo_root};
 use fluvial_tests::federation::stdout_of;
 use serde_json::Value;
 
-/// Deeper fields are mostly embedded Kubernetes types.
+/// How many levels of a spec's fields the reference describes. Deeper fields are mostly embedded Kubernetes types.
 const MAX_DEPTH: usize = 3;
 
 #[track_caller]
@@ -29,7 +29,7 @@ fn describe_command(words: &[&str], page: &mut String) {
     if usage.contains("Short for `fluvial ") {
         return;
     }
-    // Each entry on one line, without the options that every command has.
+    // Put each entry of the help text on one line, and leave out the options that every command has.
     let mut entries: Vec<String> = Vec::new();
     for line in usage.lines().map(str::trim_end) {
         match entries.last_mut() {

@@ -88,7 +88,7 @@ fn juicefs_formats_writes_loads_recovers_and_scales() {
     let on_demand = fleet.mount("volume", "n1");
     assert_eq!(tree::difference(&fleet.source, &on_demand.directory), "");
 
-    // The same volume behind the native cache.
+    // Serve the same JuiceFS volume through a ThinRuntime, which reads it through Fluvial's native cache.
     let options = json!({ "metaurl": format!("redis://127.0.0.1:{port}/1") });
     let existing = json!({ "mounts": [mount("juicefs:///team", &options, &[("password", "password")])] });
     fleet.serve("thin", &existing, "ThinRuntime", &json!({ "profileName": "juicefs" }));

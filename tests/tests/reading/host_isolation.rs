@@ -1,4 +1,5 @@
-//! What a team's datasets, mounts and jobs reach of a host. The homes are temporary, and the files are markers.
+//! Tests which of a host's files a team's datasets, mounts and jobs can reach. The home directories are temporary, and
+//! their files contain only marker texts.
 
 use std::fs;
 use std::os::unix::fs::symlink;

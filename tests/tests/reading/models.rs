@@ -89,7 +89,7 @@ fn tensors_are_correct_during_and_after_cache_fill() {
     let cache = api.wait_until("cachelocation", "set.a", "/status/phase", |phase| phase == "Ready");
     assert_eq!(cache["status"]["cachedBytes"], total, "{cache}");
 
-    // Fully cached, so reads work with the source down.
+    // The files are now fully cached, so reads work while the source is down.
     proxy.set(Some(Plan { fault: Fault::Status(503), every: 1 }));
     for how in ["safe_open", "load_file"] {
         assert_read_all(how, reader(how, &mount.directory, &originals));
@@ -116,7 +116,8 @@ fn file_too_large_for_any_tier_still_gets_readahead() {
     let requests = proxy.requests() - before.0;
     let bytes = proxy.bytes() - before.1;
     eprintln!("{requests} requests for {bytes} bytes");
-    // Sixteen chunks and the tail, some reads before sequential access is detected, and a few repeats.
+    // The limit allows for sixteen chunks and the file's tail, some reads before sequential access is detected, and a
+    // few repeats.
     assert!(requests <= 40, "{requests} requests: each read went to the source");
     assert!(bytes <= contents.len() as u64 + (16 << 20), "{bytes} bytes for {}", contents.len());
     let held = federation.api.get("cachelocation", "set.m").unwrap();

@@ -126,11 +126,12 @@ fn killed_readers_and_writers_exit_while_agent_and_store_are_down() {
         (":", "exec stat rw/first", Signal::SIGKILL),
         (":", "exec ls rw", Signal::SIGKILL),
         ("exec >rw/closed; echo new; [ -t 1 ]", "exec >&-", Signal::SIGKILL),
-        // This one is killed with a file open, and hangs in the flush of its exit.
+        // This shell is killed while it has a file open, and hangs when its exit flushes that file.
         ("exec >rw/open; echo new", "kill -TERM $$", Signal::SIGTERM),
     ];
     let callers = cases.map(|(before, call, fatal)| {
-        // A redirection would flush standard output, so the shell's trace on standard error says that it is ready.
+        // The shell signals that it is ready by its trace on standard error, because a redirection would flush standard
+        // output.
         let mut command = Command::new("sh");
         command.arg("-c").arg(format!("{before}; set -x; read line; {call}")).current_dir(federation.folder());
         let mut child = command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
@@ -255,7 +256,7 @@ fn memory_of_64_readers(size: u64, capacity: &str) {
     fs::create_dir(&source).unwrap();
     let file = File::create(source.join("large")).unwrap();
     file.set_len(size).unwrap();
-    // Write markers between the holes.
+    // At 64 offsets of the sparse file, write the offset itself, so that readers can verify what they read.
     let marks: Vec<u64> = (0..64).map(|number| number * (size / 64) + 12_345).collect();
     for mark in &marks {
         file.write_all_at(&mark.to_le_bytes(), *mark).unwrap();

@@ -49,7 +49,7 @@ impl Real {
             Op::Replace(path, length, byte) => fs::write(self.at(path), vec![*byte; *length])?,
             Op::Truncate(path, size) => nix::unistd::truncate(&self.at(path), i64::try_from(*size).unwrap())?,
             Op::Chmod(path, mode) => {
-                // Files only: not every backend keeps directory modes.
+                // Change the modes of files only, because not every backend keeps directory modes.
                 let file = OpenOptions::new().write(true).open(self.at(path))?;
                 file.set_permissions(Permissions::from_mode(*mode))?;
             }
@@ -139,7 +139,7 @@ fn op() -> impl Strategy<Value = Op> {
     ]
 }
 
-/// A number from the environment.
+/// Returns the number in the environment variable `name`, or the result of `otherwise` if it is unset or invalid.
 fn number(name: &str, otherwise: impl FnOnce() -> u64) -> u64 {
     std::env::var(name).ok().and_then(|text| text.parse().ok()).unwrap_or_else(otherwise)
 }

@@ -100,7 +100,7 @@ fn open_in_an_unmounted_directory_ends_at_once() {
     federation.api.path_dataset("set", &source);
     let mount = Mounted::new(&federation.api, "set", federation.folder().join("mount"));
     federation.api.fluvial(&["load", "set", "--wait"]).unwrap();
-    // This keeps the file system alive, as an `open` does that began just before the unmount.
+    // An open directory keeps the file system alive after the unmount, like an `open` call that began just before it.
     let inside = File::open(&mount.directory).unwrap();
     let path = format!("/proc/self/fd/{}/first", inside.as_raw_fd());
     let open = |path: String| {

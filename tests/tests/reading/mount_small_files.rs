@@ -75,7 +75,8 @@ fn located_files_survive_eviction_a_new_version_and_a_takeover() {
     let source = federation.folder().join("source");
     let mut open = File::open(mount.directory.join("7")).unwrap();
 
-    // The file that a descriptor of the mount process names is in `objects/XX` of the tier.
+    // Find the cache's `objects` directory through the mount process's descriptors, since cached files are in
+    // `objects/XX`.
     let descriptors = fs::read_dir(format!("/proc/{}/fd", mount_processes(federation.folder())[0])).unwrap();
     let mut files = descriptors.flatten().filter_map(|entry| fs::read_link(entry.path()).ok());
     let objects =
@@ -85,7 +86,7 @@ fn located_files_survive_eviction_a_new_version_and_a_takeover() {
     }
     (0..FILES).for_each(|number| read(&mount, number));
 
-    // Every file gets another index in the new version.
+    // Remove the first file, so that every other file has a different index in the new version's manifest.
     fs::remove_file(source.join("0")).unwrap();
     fs::write(source.join("7"), "changed").unwrap();
     api.fluvial(&["dataset", "rescan", "set"]).unwrap();

@@ -27,7 +27,8 @@ fn with_mount(kind: HomeKind, check: impl FnOnce(&Path, &Path)) {
     mount.end(&up.api);
 }
 
-/// Random reads, writes, mappings, truncations, closes and syncs of one file, each read compared with what it must be.
+/// Runs `fsx`, which applies random reads, writes, mappings, truncations, closes and syncs to one file, and verifies
+/// each read.
 fn fsx(kind: HomeKind, operations: u32) {
     with_mount(kind, |mount, folder| {
         let seed = std::env::var("FLUVIAL_SEED").unwrap_or_else(|_| std::process::id().to_string());
@@ -87,7 +88,7 @@ fn fio_verify_passes_on_a_bucket() {
     fio(HomeKind::Bucket, 8);
 }
 
-/// Tests that are expected to fail, by name or by the end of a name, with the reason.
+/// Parses the list of tests that are expected to fail. Maps each test's name, or the end of a name, to the reason.
 fn expected(file: &str) -> BTreeMap<String, String> {
     let lines = file.lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
     lines
@@ -123,7 +124,7 @@ fn pjdfstest_fails_where_it_is_expected_to_and_nowhere_else() {
             let words: Vec<&str> = line.split_whitespace().collect();
             let [name, outcome] = words[..] else { continue };
             let reason = list.keys().find(|pattern| covers(pattern, name));
-            // The output may contain colour codes.
+            // Search for the word instead of comparing, because the output may contain colour codes.
             if outcome.contains("FAILED") {
                 failed.insert(name.to_owned());
                 match reason {

@@ -95,7 +95,8 @@ fn an_upload_that_waits_for_the_store_delays_only_its_own_file() {
     let bed = Bed::with(&[("run/other", b"other")]);
     let mount = bed.mount(&[]);
     let at = |name: &str| mount.directory.join(name);
-    // Appending needs the object's first chunk for the upload, and the proxy holds that back.
+    // The upload of an appended file must first download the object's first chunk. The proxy fails that download, so
+    // the upload stalls.
     let contents = tree::bytes(1, 3 * MIB);
     bed.minio.put_object("data", "run/log", &contents);
     let mut log = File::options().read(true).append(true).open(at("run/log")).unwrap();

@@ -121,7 +121,7 @@ fn everything_that_is_written_is_at_the_home(kind: HomeKind) {
     let found = at("first").metadata().unwrap();
     assert_eq!((found.mode() & 0o7777, found.modified().unwrap(), found.len()), (0o751, then, 5));
     assert_eq!(home("first").unwrap(), b"first");
-    // What `tar` and `cp -a` do to a directory.
+    // Set a directory's time, owner and mode, as `tar` and `cp -a` do.
     File::open(at("empty")).unwrap().set_modified(then).unwrap();
     std::os::unix::fs::chown(at("empty"), Some(1234), Some(1234)).unwrap();
     fs::set_permissions(at("empty"), Permissions::from_mode(0o700)).unwrap();
@@ -280,7 +280,7 @@ fn each_path_belongs_to_its_source() {
     mount.end(&up.api);
 }
 
-/// The process that serves the one mount, once there is one other than `last`.
+/// Waits until the only mount is served by a process other than `last`, and returns its pid.
 #[track_caller]
 fn process(folder: &Path, last: Option<u32>) -> u32 {
     wait_for(DEADLINE, "a mount process", || {
@@ -303,7 +303,7 @@ fn a_killed_process_costs_only_what_was_not_closed(kind: HomeKind) {
         fs::write(at("closed"), &closed).unwrap();
         let open = File::options().write(true).create(true).truncate(true).open(at(&format!("open-{round}"))).unwrap();
         open.write_all_at(b"not closed", 0).unwrap();
-        // A file whose upload or write is in flight.
+        // Keep rewriting a file in the background, so that a write or an upload is in flight during the kill.
         let under_way = at("under-way");
         let enough = Arc::new(AtomicBool::new(false));
         let until = enough.clone();
@@ -419,7 +419,8 @@ fn writers_survive_an_agent_kill_and_staging_is_bounded() {
         fs::write(at("fits"), &contents).unwrap();
         assert!(fs::read(at("fits")).unwrap() == contents, "round {round}");
     }
-    // Reads that straddle chunks of an object larger than the staging area, which has to drop chunks on the way.
+    // Read across chunk boundaries in an object that is larger than the staging area, so that chunks must be dropped
+    // meanwhile.
     let large = [&contents[..], &contents[..20 << 20]].concat();
     minio.put_object("home", "set/large", &large);
     let file = File::open(at("large")).unwrap();
@@ -637,7 +638,7 @@ fn a_write_that_the_bucket_refuses_fails_the_call_and_loses_no_file() {
     };
 
     assert_eq!(errno(written("denied-sync").sync_all()), libc::EACCES);
-    // Dropping the file would ignore the error.
+    // Close the file explicitly, because dropping it would ignore the error from `close`.
     assert_eq!(nix::unistd::close(written("denied-close")), Err(nix::errno::Errno::EACCES));
     assert_eq!(errno(fs::rename(mount.directory.join("first"), mount.directory.join("denied-name"))), libc::EACCES);
     assert_eq!(minio.get_object("home", "set/first"), b"first");

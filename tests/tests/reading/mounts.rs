@@ -140,7 +140,7 @@ fn lookalike_names_stay_distinct_and_unsupported_entries_are_reported() {
     let api = &up.api;
     let source = up.folder().join("source");
     fs::create_dir(&source).unwrap();
-    // Case and Unicode normalization variants.
+    // These names include some that differ only in case or Unicode normalization. Each must remain a separate file.
     for name in ["name", "Name", "NAME", "caf\u{e9}", "cafe\u{301}", "K", "\u{212a}", "..a", " ", "-rf"] {
         fs::write(source.join(name), name.escape_unicode().to_string()).unwrap();
     }
@@ -496,7 +496,7 @@ fn listing_of_the_top_directory_continues_in_its_version() {
     let up = Up::start(1, &["a"]);
     let source = up.folder().join("source");
     fs::create_dir(&source).unwrap();
-    // Many more entries than the C library reads at once.
+    // Create many more directory entries than the C library reads in one call.
     let names: Vec<String> = (0..1000).map(|number| format!("{number:0200}")).collect();
     names.iter().for_each(|name| fs::write(source.join(name), "").unwrap());
     up.api.path_dataset("set", &source);
@@ -600,8 +600,8 @@ fn a_directory_of_a_hundred_thousand_files_is_listed() {
     up.api.fluvial(&["unmount", mount.directory.to_str().unwrap()]).unwrap();
 }
 
-/// File count for the test below, a thousand per directory, unless `FLUVIAL_FILES` is set. A million takes two and a
-/// half minutes here.
+/// How many files the large dataset has, a thousand per directory, unless `FLUVIAL_FILES` is set. A million files take
+/// about two and a half minutes.
 const FILES: u32 = 200_000;
 /// Peak memory allowed per process, regardless of the file count.
 const PEAK: u64 = 64 << 20;

@@ -34,7 +34,7 @@ fn total(files: &Files) -> u64 {
     files.iter().map(|(_, contents)| contents.len() as u64).sum()
 }
 
-/// The cluster `a` with its agent and the nodes `n1` and `n2`, which have all discovered each other.
+/// Starts the cluster `a` with its agent and the nodes `n1` and `n2`, and waits until they have discovered each other.
 fn three(federation: &mut Federation) {
     federation.member_arguments = vec!["--listen".to_owned(), "127.0.0.1:0".to_owned()];
     federation.add_member("a");
@@ -173,7 +173,7 @@ fn duplicate_or_removed_nodes_are_rejected() {
     federation.add_node("a", "n1");
     wait_for_nodes(&federation, 2);
 
-    // Another machine of the same name.
+    // A second machine that joins with the same node name is refused.
     let other = federation.folder().join("other");
     let join = ["node", "join", "--hub", &federation.urls[0], "--token", &token, "--node-name", "n1", "--data-dir"];
     api.fluvial(&[&join[..], &[other.to_str().unwrap()]].concat()).unwrap();
@@ -242,7 +242,7 @@ async fn a_sidecars_session_gets_only_its_own_dataset_without_sources_or_secrets
     assert!(cache.sources.is_empty(), "{cache:?}");
     assert!(assign.secrets.is_empty());
 
-    // A node gets what the sidecar was denied.
+    // Unlike the sidecar, a node receives its assignments with their secrets.
     let node = session(&channel_of_node(&federation, "n"), "node", features::supported(), (0, 0)).await;
     let with_secrets = node.received.iter().filter(|assign| !assign.secrets.is_empty());
     assert_eq!(with_secrets.count(), 2, "{:?}", node.assigned);

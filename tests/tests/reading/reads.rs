@@ -20,7 +20,7 @@ use fluvial_tests::wait::wait_for;
 use self::client::{Settings, request};
 
 const DATASETS: &str = "/apis/data.fluid.io/v1alpha1/namespaces/default/datasets";
-/// Slightly more than a few chunks.
+/// The size of the large test file in bytes. It spans a few chunks and ends in a partial one.
 const LARGE: usize = (9 << 20) + 7;
 
 fn write(folder: &Path, path: &str, content: &[u8]) {
@@ -46,7 +46,7 @@ fn until_status(s3: &Settings, key: &str, status: u16) {
     });
 }
 
-/// Checks ranges and conditions against a file's URL, and returns its entity tag.
+/// Checks HTTP range requests and conditional requests against a file's URL, and returns the file's entity tag.
 fn follows_http(url: impl Fn(&str) -> String, content: &[u8]) -> String {
     let head = wait_for(DEADLINE, "the server", || request("HEAD", &url("HEAD"), &[]));
     let [length, tag, date] =
@@ -113,7 +113,7 @@ fn a_bucket_is_read_from_its_source_and_then_from_a_cache() {
     assert_eq!(contents(cold.open("set/dir/ü +%.txt", false)), b"small");
     assert!(cold.open("set/large", true).unwrap().is_none());
 
-    // Another client, which signs headers instead of URLs.
+    // Read with rclone too, which signs headers instead of URLs.
     let script = format!(
         "{}\nexport RCLONE_S3_ENDPOINT=$AWS_ENDPOINT_URL RCLONE_S3_PROVIDER=Other \
          RCLONE_S3_ACCESS_KEY_ID=$AWS_ACCESS_KEY_ID RCLONE_S3_SECRET_ACCESS_KEY=$AWS_SECRET_ACCESS_KEY
@@ -179,7 +179,7 @@ fn listings_are_in_key_order_for_every_prefix_delimiter_and_page_size() {
         }
     }
 
-    // A directory of several manifest blocks.
+    // Create a directory whose entries fill several manifest blocks.
     let keys: Vec<_> = (0..1500).map(|number| format!("wide/{number:0200}")).collect();
     keys.iter().for_each(|key| write(up.folder(), key, b""));
     up.api.path_dataset("wide", &wide);

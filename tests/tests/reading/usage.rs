@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 
 use crate::reading::reads::client::{Settings, request};
 
-/// More than one chunk of a read through the hub.
+/// The size of the test file in bytes. A read through the hub needs more than one chunk for it.
 const SIZE: usize = 1_500_000;
 
 #[track_caller]

@@ -30,7 +30,8 @@ use tower::service_fn;
 /// An unprivileged user.
 const NOBODY: u32 = 65534;
 
-/// What csi-sanity skips, by the end of its message, and why the driver does not have it.
+/// The tests that csi-sanity may skip. Each is identified by the end of its message, and has the reason why the driver
+/// lacks the feature.
 const SKIPPED: [(&str, &str); 3] = [
     (
         " not supported",
@@ -87,7 +88,7 @@ fn csi_sanity_finds_nothing_wrong_with_the_driver() {
     assert!(!Path::new("some").exists(), "a query must not create the path");
 }
 
-/// The driver at a socket, as a kubelet calls it.
+/// Connects to the CSI driver's socket, as a kubelet does.
 pub(crate) async fn driver(socket: PathBuf) -> NodeClient<Channel> {
     let connect = service_fn(move |_| {
         let socket = socket.clone();

@@ -1,4 +1,4 @@
-//! The fields that an editor can set, and those of them that the table tries.
+//! Lists the fields that an editor can set, and finds those that no test case in `table.yaml` covers.
 //!
 //! Every field of free text counts, whatever its name. A row covers the fields in which its values differ.
 
@@ -18,7 +18,8 @@ pub fn is_editable(kind: &Kind) -> bool {
     edit.rules.iter().any(|rule| has(&rule.verbs, "create") && has(&rule.resources, kind.info.plural))
 }
 
-/// `KIND.PATH` of every field, `option.NAME` of every backend's options, and `scheme.NAME`.
+/// Lists all that a test case must cover: text fields as `KIND.PATH`, backend options as `option.NAME`, and URI schemes
+/// as `scheme.NAME`.
 pub fn all() -> Vec<String> {
     let mut found = BTreeSet::new();
     for kind in KINDS.iter().filter(|kind| is_editable(kind)) {
@@ -35,7 +36,8 @@ pub fn all() -> Vec<String> {
     found.into_iter().collect()
 }
 
-/// A map or an embedded Kubernetes type is one field.
+/// Adds the path of every free-text field of `schema` to `found`. A map or an embedded Kubernetes type counts as one
+/// field.
 fn text_fields(schema: &Value, path: &str, found: &mut BTreeSet<String>) {
     if let Some(properties) = schema["properties"].as_object() {
         for (name, inner) in properties {
@@ -70,7 +72,7 @@ pub fn matches(pattern: &str, field: &str) -> bool {
     field.strip_prefix(start).is_some_and(|end| (0..=end.len()).any(|at| matches(rest, &end[at..])))
 }
 
-/// The fields that have neither a row nor an exemption.
+/// Returns the fields that `table.yaml` neither covers with a test case nor exempts.
 pub fn unaccounted(table: &Table, fields: &[String]) -> Vec<String> {
     let mut tried = BTreeSet::new();
     for row in &table.rows {

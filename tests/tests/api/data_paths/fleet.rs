@@ -1,4 +1,5 @@
-//! The fleet on which the table is tried: two host clusters with all engines, an S3 server, and a Kubernetes member.
+//! The fleet on which the cases of `table.yaml` run: two host clusters with all engines, an S3 server, and a Kubernetes
+//! member.
 
 use std::fs;
 use std::path::Path;
@@ -102,7 +103,7 @@ impl Fleet {
         });
     }
 
-    /// Replaces the variables that are the same in all rows.
+    /// Replaces the placeholders that are the same in all test cases, such as `$DIR` and `$S3_ENDPOINT`.
     fn fill_in(&self, text: &str) -> String {
         text.replace("$DIR", self.federation.folder().to_str().unwrap())
             .replace("$S3_ENDPOINT", &self.minio.endpoint)
@@ -135,7 +136,7 @@ impl Fleet {
         post(&self.editor, object, false)
     }
 
-    /// Tries one value in a row. Its objects get this name, unless they have one.
+    /// Runs a test case (`row`) with `value` in place of `$X`. Objects that have no name of their own are named `name`.
     pub fn attempt(&self, row: &Row, name: &str, value: &Value, refusal: Option<&str>) -> Outcome {
         let script = |text: &str| text.replace("$X", value.as_str().unwrap_or_default()).replace("$NAME", name);
         self.administer(&script(&row.given)).unwrap_or_else(|output| panic!("{name}: {output}"));
@@ -162,7 +163,7 @@ impl Fleet {
 
 impl Drop for Fleet {
     fn drop(&mut self) {
-        // Engines and mounts outlive their agents.
+        // Engines and mounts outlive their agents, so killing the agents is only the first step of the clean-up.
         for name in HOSTS {
             self.federation.kill_member(name);
         }

@@ -12,27 +12,29 @@ use serde_json::Value;
 pub struct Table {
     /// The administrator's script that makes the teams and their data.
     pub setup: String,
-    /// The administrator's script that looks for the markers after the last row.
+    /// The script that the administrator runs after the last test case, to check that no team's data has leaked or been
+    /// changed by the other.
     pub audit: String,
-    /// Words that an answer may have only if the request had them.
+    /// Words that must not leak: a response may contain one only if its request did.
     pub hidden: Vec<String>,
     pub rows: Vec<Row>,
-    /// Patterns of fields, by the reason why they need no row.
+    /// Maps each reason for needing no test case to the patterns of the fields that it exempts.
     exempt: BTreeMap<String, String>,
 }
 
-/// An attempt works if its last object becomes `Ready` and `then` succeeds.
+/// One test case, which is attempted with several values. An attempt succeeds if the last object that it creates
+/// becomes `Ready` and the script `then` succeeds.
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "camelCase")]
 pub struct Row {
     pub name: String,
-    /// The administrator's script before each attempt.
+    /// The script that the administrator runs before each attempt.
     pub given: String,
     /// The objects that the editor creates, with `$X` for the value.
     create: Vec<Value>,
-    /// The editor's script afterwards.
+    /// The script that the editor runs after creating the objects.
     pub then: String,
-    /// The team's own value, which must work.
+    /// A value for `$X` that names the team's own data, and so must work.
     pub own: Value,
     /// Other values, each with text that its refusal must contain. A value without such text must be accepted, but have
     /// no effect on the other team.
@@ -57,7 +59,7 @@ impl Table {
 }
 
 impl Row {
-    /// The objects with this value.
+    /// Returns the objects that this test case creates, with `value` in place of `$X`.
     pub fn objects(&self, value: &Value) -> Vec<Value> {
         let text = serde_json::to_string(&self.create).unwrap().replace("\"$X\"", &value.to_string());
         serde_json::from_str(&text.replace("$X", value.as_str().unwrap_or_default())).unwrap()

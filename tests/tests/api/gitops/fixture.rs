@@ -8,7 +8,8 @@ use fluvial_tests::federation::Up;
 use fluvial_tests::tree;
 use serde_json::Value;
 
-/// Objects that only a user can mend: the kind, the manifest of one that is called `bad`, and a part of its message.
+/// Invalid objects that fail until a user fixes them. Each entry has the kind, the manifest of an object named `bad`,
+/// and a part of the expected error message.
 const BROKEN: [(&str, &str, &str); 4] = [
     (
         "dataset",
@@ -45,7 +46,8 @@ pub fn healthy(up: &Up) -> String {
     in_folder(up, include_str!("healthy.yaml"))
 }
 
-/// See [`BROKEN`].
+/// Returns the invalid objects of [`BROKEN`], each as its kind, its complete manifest and a part of the expected error
+/// message.
 pub fn broken(up: &Up) -> [(&'static str, String, &'static str); 4] {
     BROKEN.map(|(kind, fields, message)| {
         let namespace = if kind == "storage" { "" } else { ", namespace: default" };
@@ -53,7 +55,8 @@ pub fn broken(up: &Up) -> [(&'static str, String, &'static str); 4] {
     })
 }
 
-/// The fields of a flow mapping that begins with the value of `apiVersion`, in block style.
+/// Converts a YAML mapping from flow style to block style. `fields` is the text between its braces, without the leading
+/// `apiVersion: `.
 fn block(fields: &str) -> String {
     let fields: Value = serde_yaml_ng::from_str(&format!("{{apiVersion: {fields}}}")).unwrap();
     serde_yaml_ng::to_string(&fields).unwrap()

@@ -1,4 +1,4 @@
-//! OpenTofu and Flux's library against a hub.
+//! Tests that OpenTofu and Flux's apply library can manage objects on a hub.
 
 use std::fs;
 use std::process::Command;

@@ -1,4 +1,4 @@
-//! What stays from an earlier release, a deleted user or a deleted namespace, and who reaches it.
+//! Tests who can access the objects left behind by an earlier release, a deleted user or a deleted namespace.
 
 use std::fs;
 

@@ -1,4 +1,5 @@
-//! `fluvial storage check` under the manual's S3 policy, and under that policy with actions taken away.
+//! Tests `fluvial storage check` under the S3 policy of `docs/guides/cloud-accounts.md`, whole and with actions
+//! removed.
 
 use fluvial_tests::federation::{Api, Up};
 use fluvial_tests::servers::azurite::Azurite;
@@ -7,7 +8,8 @@ use serde_json::{Value, json};
 
 use super::fixture::{Account, documented, refused, run, try_run};
 
-/// Creates a Storage with keys from MinIO's STS that have the manual's policy, less some actions.
+/// Creates a Storage with temporary MinIO keys. They have the S3 policy of `docs/guides/cloud-accounts.md`, minus the
+/// actions in `without`.
 fn restricted_storage(api: &Api, minio: &Minio, name: &str, without: &[&str]) {
     let mut policy: Value = serde_json::from_str(&documented("json").replace("fluvial", name)).unwrap();
     if !without.is_empty() {

@@ -14,7 +14,8 @@ pub struct Account {
 }
 
 impl Account {
-    /// With the buckets `raw` and `archive`.
+    /// Starts MinIO with the buckets `raw` and `archive`, and creates a home directory that has its keys in
+    /// `.aws/credentials`.
     pub fn new() -> Self {
         let minio = Minio::start();
         let home = tempfile::tempdir().unwrap();
@@ -39,7 +40,7 @@ impl Account {
     }
 }
 
-/// The variables of an agent that finds its identity in `home` and nowhere else.
+/// Returns the environment variables with which an agent finds its cloud credentials in `home` and nowhere else.
 pub fn environment(home: &Path, endpoint: &str) -> Vec<(String, String)> {
     let own = [
         ("HOME", home.to_str().unwrap()),
@@ -87,7 +88,7 @@ pub fn editor(admin: &Api, folder: &Path) -> Api {
     Api { kubeconfig }
 }
 
-/// The manual's first code block in this language.
+/// Returns the first code block in this language from `docs/guides/cloud-accounts.md`.
 pub fn documented(language: &str) -> String {
     let page = fs::read_to_string(repo_root().join("docs/guides/cloud-accounts.md")).unwrap();
     page.split_once(&format!("```{language}\n")).unwrap().1.split_once("```").unwrap().0.to_owned()

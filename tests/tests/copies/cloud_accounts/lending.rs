@@ -1,4 +1,4 @@
-//! Who gets an agent's identity, on which clusters, and for how long.
+//! Tests who may use an agent's own cloud credentials, on which clusters, and for how long.
 
 use std::fs;
 use std::net::TcpListener;

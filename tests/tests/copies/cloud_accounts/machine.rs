@@ -1,4 +1,5 @@
-//! What users reach of an agent's machine through directories and jobs. The keys are made up, and no store is asked.
+//! Tests which files of an agent's machine users can reach through directories and jobs. The keys are made up, and no
+//! object store is contacted.
 
 use std::fs;
 use std::path::Path;

@@ -113,7 +113,8 @@ fn a_copy_at_the_lowest_limit_of_a_hub_never_breaks() {
     let api = federation.api.clone();
     api.begin_migration("over", "tree", "there");
 
-    // This takes a minute, in which a ping that waits behind the data would have expired.
+    // Relaying 60 MiB takes a minute at this limit. A keep-alive ping that queued behind the data would time out
+    // meanwhile, and break the copy.
     wait_for(DEADLINE * 3, "60 MiB", || {
         let status = api.get("datamigrate", "over").unwrap()["status"].take();
         assert!(status["problem"].is_null(), "{status}");

@@ -36,7 +36,8 @@ impl Company {
         proxy
     }
 
-    /// `fluvial` on a machine. Inside, the proxy is set with this password.
+    /// Returns a command that runs `fluvial` on a machine. On the machine behind the firewall, `HTTPS_PROXY` is set
+    /// with this password.
     fn fluvial(&self, machine: usize, password: &str) -> Command {
         let mut command = self.network().command(machine, fluvial_bin());
         for variable in ["HTTPS_PROXY", "https_proxy", "NO_PROXY", "no_proxy"] {

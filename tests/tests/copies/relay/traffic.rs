@@ -1,4 +1,4 @@
-//! What crosses the line between two agents, counted at a proxy.
+//! Tests how many bytes two agents exchange during a copy, by counting them at a proxy.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -99,7 +99,8 @@ fn text_is_compressed_and_noise_does_not_grow() {
         ends.assert_copied();
     }
 
-    // Numbers of two bytes with one exponent shrink to 50% if their bytes are grouped, and otherwise to 62%.
+    // Imitate model weights: 16-bit floats that share one exponent. They compress to 50% if their high and low bytes
+    // are grouped separately, and otherwise to 62%.
     let weights: Vec<u8> = tree::bytes(4, 4_000_000).into_iter().flat_map(|mantissa| [mantissa, 0x3c]).collect();
     fs::write(ends.source.join("weights"), weights).unwrap();
     let bytes = ends.bytes_of("sync d --to there --wait");

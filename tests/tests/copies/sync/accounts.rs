@@ -1,4 +1,5 @@
-//! Verdicts about two places, and the accounts in SQL.
+//! Tests that a copy's verdict and the SQL tables `copy_accounts` and `copy_entries` report every difference from its
+//! source.
 
 use std::fs;
 use std::os::unix::net::UnixListener;

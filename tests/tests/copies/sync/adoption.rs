@@ -17,7 +17,7 @@ fn files_below(path: &Path) -> Vec<PathBuf> {
     }
 }
 
-/// The objects of the descriptions in a folder that contain a text.
+/// Returns the files that contain `text` among the descriptions of copies in a Storage's folder.
 fn described(storage: &Path, text: &str) -> Vec<PathBuf> {
     let has_text = |file: &PathBuf| String::from_utf8_lossy(&fs::read(file).unwrap_or_default()).contains(text);
     files_below(&storage.join(".fluvial-versions/catalog")).into_iter().filter(has_text).collect()
@@ -131,7 +131,7 @@ fn new_fleet_adopts_datasets_with_their_versions_tags_and_cutovers() {
     assert_eq!(history(api, "d"), before);
     run(api, "verify short --repair", 0, "repaired");
 
-    // The same fleet loses and regains a Storage.
+    // Delete a Storage but keep its copies. The same fleet then adopts them through a new Storage at that location.
     api.until_described("d");
     run(api, "delete storage bucket --keep-copies", 0, "");
     api.s3_storage("again", "a", "lake/copies", &minio);

@@ -1,4 +1,5 @@
-//! The requests and round trips of syncs by URI, and of an idle fleet. These counts hold the speed on any machine.
+//! Counts the requests and round trips of syncs by URI, and of an idle fleet. Unlike timings, these counts reveal a
+//! slowdown on any machine.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -151,7 +152,8 @@ fn the_first_byte_waits_for_one_page_however_many_follow() {
         assert!(output.status.success(), "{}", printed(&output));
         let status = &up.api.get("dataset", "photos").unwrap()["status"];
         assert!(status["version"] == 1 && status["files"] == files, "{status}");
-        // The scan reads one page, and may begin again when the sync arrives. The pass lists once.
+        // The first page is listed two or three times: once by the sync, once by the scan, and once more if the scan
+        // restarts when the sync arrives.
         assert!((2..=3).contains(&first_pages.load(Ordering::SeqCst)), "{first_pages:?}");
         assert!(store.take_requests().head <= 10, "only the top directory's mode is asked for");
     }

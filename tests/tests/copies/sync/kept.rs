@@ -11,7 +11,7 @@ use fluvial_tests::wait::wait_for;
 
 use super::{run, small_dataset, states, until_file};
 
-/// The files of copies and of kept versions, without the claims and descriptions.
+/// Lists the files of copies and of kept versions, without Fluvial's ownership records and descriptions.
 fn files_below(path: &Path) -> Vec<PathBuf> {
     match fs::read_dir(path) {
         _ if path.ends_with(".fluvial-versions/claims") || path.ends_with(".fluvial-versions/catalog") => Vec::new(),
@@ -32,7 +32,7 @@ fn until_states(api: &Api, expected: &[&str]) {
     });
 }
 
-/// `used` returns the space used in the Storage `cold`.
+/// Checks that a tagged version survives ten syncs. `used` returns the space used in the Storage `cold`.
 fn tag_outlasts_ten_syncs(up: &Up, used: impl Fn() -> u64) {
     const SIZE: usize = 100_000;
     const LARGE: usize = 9 << 20;

@@ -57,7 +57,8 @@ fn copying_begins_during_the_listing_and_goes_on_after_a_pause_and_a_kill() {
     until_more(3500);
     run(&up.api, "op cancel move", 0, "");
 
-    // Only the scan asks for metadata. It runs again after the kill, and stops early again.
+    // Count the scan's listings, which are the only ones that ask for metadata. The scan must stop early, both before
+    // and after the kill.
     let of_scan = listings.lock().unwrap().iter().filter(|query| query.contains("metadata")).count();
     assert!(of_scan < 200, "{of_scan}");
     assert_eq!(old.take_requests().head, 0, "no scan has read the objects");

@@ -1,4 +1,4 @@
-//! Sources that are written to all the time, an agent that is killed, and rclone as the judge.
+//! Tests syncs of sources that change continuously, and with an agent that is killed. rclone checks the results.
 
 use std::fs;
 use std::process::Command;

@@ -1,4 +1,4 @@
-//! What a load says about the version that it has loaded.
+//! Tests that `fluvial load` names the version that it loaded, and what the scan left out.
 
 use fluvial_tests::federation::Up;
 use fluvial_tests::mount::Mounted;

@@ -1,5 +1,5 @@
-//! Second mishaps: what goes wrong with the copies while a damaged source needs them. The sequences in
-//! `tests/sequences/cases` cover lost hubs and objects that are made again.
+//! Tests double faults: a copy fails while it is needed to recover a damaged source. The sequences in
+//! `tests/sequences/cases` cover lost hubs and recreated objects.
 
 use std::fs;
 use std::os::unix::fs::FileExt as _;

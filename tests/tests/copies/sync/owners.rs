@@ -9,7 +9,7 @@ use fluvial_tests::servers::minio::Minio;
 
 use super::run;
 
-/// The dataset `d`, and the Storage `disk`. Returns the dataset's folder.
+/// Creates the dataset `d` and the Storage `disk`, and returns the dataset's folder.
 fn volume(up: &Up) -> PathBuf {
     let source = up.folder().join("source");
     fs::create_dir(&source).unwrap();

@@ -249,7 +249,8 @@ fn on_machine_of(member: &Process, script: &str) {
 // Promise: ownership/folders
 #[test]
 fn folder_stays_with_its_machine_and_its_file_system() {
-    // With a relay, b would read the folder through a, and never try its own.
+    // Turn relaying off. Otherwise member `b` would read the folder through member `a`, and never try its own file
+    // system.
     let federation = Federation::start_with(1, &[], &["--relay-limit=off"]);
     let api = &federation.api;
     let a = member_apart(&federation, "a");

@@ -1,4 +1,4 @@
-//! Copies that are known to be there, rules that heal them, drains, and sources that are lost.
+//! Tests the protection of datasets: confirmed copies, rules that repair them, draining a Storage, and lost sources.
 
 use std::fs;
 use std::path::Path;
@@ -12,7 +12,7 @@ use nix::fcntl::{AT_FDCWD, RenameFlags, renameat2};
 
 use super::{run, small_dataset, until_file};
 
-/// The first column of each row.
+/// Runs an SQL query, and returns each row as a line of CSV without the header.
 pub(super) fn column(api: &Api, sql: &str) -> Vec<String> {
     let text = api.fluvial(&["query", "-o", "csv", sql]).unwrap();
     text.lines().skip(1).map(|line| line.trim().to_owned()).collect()

@@ -17,7 +17,7 @@ use super::{run, small_dataset, until_file};
 
 const POINTS: &str = "select version from versions where restore_point order by 1";
 
-/// Has the source listed, and waits until the rule `d` has copied it.
+/// Rescans the dataset `d`, and waits until the CopyRule `d` has copied the new version.
 #[track_caller]
 pub(super) fn follow(api: &Api) {
     run(api, "dataset rescan d --wait", 0, "");
@@ -40,7 +40,7 @@ pub(super) fn copy_tree(from: &Path, to: &Path) {
     stdout_of(Command::new("cp").arg("-a").args([from, to]).output().unwrap()).unwrap();
 }
 
-/// Gives a file other bytes in its middle, and leaves its size and time.
+/// Simulates bit rot: changes bytes in the middle of a file, but keeps its size and modification time.
 pub(super) fn rot(path: &Path) {
     let mut bytes = fs::read(path).unwrap();
     let time = fs::metadata(path).unwrap().modified().unwrap();

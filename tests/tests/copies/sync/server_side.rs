@@ -1,4 +1,4 @@
-//! Syncs, cutovers and rules whose store copies by itself, and what becomes of versions without digests.
+//! Tests server-side copies in syncs, cutovers and rules, and the versions without digests that result from them.
 
 use std::fs;
 
@@ -13,7 +13,8 @@ use super::run;
 
 const LARGE: usize = 1 << 20;
 
-/// The dataset `d` of two large objects and a small one, and the Storages `one` and `two`, all behind one line.
+/// A fixture with the dataset `d` (two large objects and a small one) and the Storages `one` and `two`, all in one
+/// store behind a proxy.
 struct Store {
     up: Up,
     minio: Minio,

@@ -1,4 +1,5 @@
-//! What readers of a copy would see besides the source's files, and removals from tables. `table_readers` has real tables.
+//! Tests the extra files that readers of a copy would see, and removals from tables. The module `table_readers` tests
+//! with real tables.
 
 use std::fs;
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! A cutover under a pod volume that writes.
+//! Tests a cutover while a pod writes to the dataset through a volume.
 
 use fluvial_proto::csi::volume_capability::access_mode::Mode;
 use fluvial_proto::csi::volume_capability::{AccessMode, AccessType, MountVolume};

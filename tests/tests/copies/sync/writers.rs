@@ -1,4 +1,4 @@
-//! Cutovers under mounts that write.
+//! Tests cutovers while programs write to the dataset through mounts.
 
 use std::fs::{self, File, Permissions};
 use std::io::{BufRead as _, BufReader, ErrorKind, Write as _};

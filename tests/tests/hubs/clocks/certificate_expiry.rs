@@ -10,7 +10,7 @@ use jiff::Timestamp;
 
 const DAY: i64 = 86_400;
 
-/// Runs `fluvial` at the fleet's time.
+/// Runs `fluvial` with the same shifted clock as the fleet.
 fn fluvial(api: &Api, clock: &Clock, arguments: &[&str]) -> Result<String, String> {
     stdout_of(api.command().envs(clock.environment()).args(arguments).output().unwrap())
 }
@@ -74,7 +74,7 @@ fn expired_certificates_renew_within_the_grace_period_and_log_the_rejoin_command
         logged(&federation, process, offset, CONNECTED);
     }
 
-    // The commands in the log work as they are written.
+    // The commands that the log suggests for joining again must work exactly as printed.
     for line in restart(&mut federation, &clock, 64, "To join again") {
         let quoted: Vec<&str> = line.split('`').collect();
         let run = |command: &str| {

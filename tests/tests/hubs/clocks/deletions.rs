@@ -1,4 +1,5 @@
-//! What is deleted by its age stays through a clock that jumps and returns, and goes when the time has really passed.
+//! Tests deletion by age: objects survive a clock that jumps forward and back, but are deleted once the time has really
+//! passed.
 
 use std::fs;
 use std::io::Read as _;
@@ -11,7 +12,7 @@ use serde_json::json;
 
 const DAY: i64 = 86_400;
 
-/// Runs `fluvial` at the fleet's time, until it succeeds.
+/// Runs `fluvial` with the same shifted clock as the fleet, and retries until it succeeds.
 #[track_caller]
 fn run(api: &Api, clock: &Clock, line: &str) -> String {
     wait_for(DEADLINE, line, || {
@@ -19,7 +20,8 @@ fn run(api: &Api, clock: &Clock, line: &str) -> String {
     })
 }
 
-/// One hub and one agent with the `environment` of a clock, and a dataset with a Storage.
+/// Starts one hub and one agent that share a shiftable clock, and creates a dataset and a Storage. `environment`
+/// returns the variables that make a process use that clock.
 fn fleet(environment: fn(&Clock) -> Vec<(String, String)>) -> (Federation, Clock) {
     let mut federation = Federation::start(1, &[]);
     let clock = Clock::new(federation.folder(), "clock");

@@ -17,7 +17,8 @@ use super::copy;
 const NEEDLE: &str = "needle.txt";
 const REMEDIES: [&str; 6] = ["copy this file", "new one join", "new id", "join again", "delete", "restore"];
 
-/// One file of each kind, by its path without digits. The contents of caches are not state, and are left out.
+/// Adds one file of each kind to `found`. Files are of the same kind if their paths differ only in digits. Cached
+/// contents are not state, and are left out.
 fn kinds(root: &Path, directory: &Path, found: &mut BTreeMap<String, PathBuf>) {
     for entry in fs::read_dir(directory).unwrap().map(Result::unwrap) {
         let path = entry.path();
@@ -36,7 +37,8 @@ fn flip(bytes: &mut [u8]) {
     bytes[at.unwrap_or(bytes.len() / 2)] ^= 1;
 }
 
-/// Damages each kind of file in `directory` in both ways, and calls `check` with the file's name each time.
+/// Damages each kind of file in `directory` by a bit flip and by truncation, and calls `check` with the file's name
+/// each time.
 fn for_each_damage(directory: &Path, expected: &[&str], mut check: impl FnMut(&str)) {
     let saved = directory.with_extension("saved");
     let mut files = BTreeMap::new();

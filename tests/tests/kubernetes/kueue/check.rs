@@ -1,4 +1,4 @@
-//! The admission check of the member `k`.
+//! Tests the Kueue admission check that the agent of the member cluster `k` runs.
 
 use std::path::Path;
 
@@ -15,7 +15,7 @@ fn until_cached(cluster: &Api, dataset: &str, part: &str) {
     cluster.wait_until("dataset", dataset, "/status/cacheStates/cachedPercentage", |now| now == part);
 }
 
-/// A claim, and a volume for it with this source.
+/// Builds a PVC, and a PersistentVolume for it with this volume source.
 fn claim(name: &str, source: (&str, Value)) -> [Value; 2] {
     let modes = ["ReadOnlyMany"];
     let size = json!({ "storage": "1Gi" });
@@ -41,7 +41,8 @@ fn own_and_reference(folder: &Path) -> [Value; 4] {
     ]
 }
 
-/// A reference loads its source only if that is shared, and a writable mount loads nothing.
+/// Checks that a Dataset that refers to another one loads it only if it is shared, and that a writable mount loads
+/// nothing.
 fn references_and_outputs(cluster: &Api, own: &Path) {
     let loads_of_team = || object(cluster, "/apis/data.fluid.io/v1alpha1/namespaces/team/dataloads")["items"].clone();
     until_check(cluster, "guest", "Retry", "view: the Dataset is not Bound: NotShared");

@@ -67,7 +67,8 @@ pub fn kubeconfig_of(cluster: &Api, namespace: &str, account: &str, folder: &Pat
     path.display().to_string()
 }
 
-/// Installs the chart with these values, and returns its arguments and the kubeconfig of its user on the hub.
+/// Installs the chart `deploy/multicluster` with these values. Returns its container's arguments, and the path of the
+/// kubeconfig with which it reaches the hub.
 pub fn install_chart(cluster: &Api, federation: &Federation, values: &str) -> (Vec<String>, String) {
     let hub = &federation.api;
     let kubeconfig = federation.folder().join("hub.kubeconfig").display().to_string();
@@ -89,7 +90,8 @@ pub fn install_chart(cluster: &Api, federation: &Federation, values: &str) -> (V
     (serde_json::from_value(arguments.unwrap()).unwrap(), kubeconfig)
 }
 
-/// Installs the chart, and runs its program beside the cluster with its arguments and service account.
+/// Installs the chart `deploy/multicluster`, and runs its program outside the cluster with the chart's arguments and
+/// service account.
 pub fn multicluster(cluster: &Api, federation: &Federation, values: &str) -> Process {
     let (arguments, hub) = install_chart(cluster, federation, values);
     let mut command = Command::new(fluvial_bin());
@@ -103,7 +105,7 @@ pub fn object(api: &Api, path: &str) -> Value {
     api.read(path).map_or(Value::Null, |text| serde_json::from_str(&text).unwrap())
 }
 
-/// Waits until the object at an API path, or null if there is none, is good.
+/// Waits until `good` accepts the object at an API path. A missing object is passed to it as null.
 #[track_caller]
 pub fn until(api: &Api, path: &str, good: impl Fn(&Value) -> bool) -> Value {
     wait_for(DEADLINE, path, || {
@@ -144,7 +146,8 @@ pub fn workload(name: &str, claims: &[&str], annotations: &Value) -> Value {
     kueue("Workload", name, &json!({ "podSets": [{ "name": "main", "count": 1, "template": template }] }))
 }
 
-/// The status of a Workload that has got quota after this many retries, and waits for a check.
+/// Builds the status of a Kueue Workload that has reserved quota after this many retries, and waits for the admission
+/// check `check`.
 pub fn reserved(check: &str, retries: u32) -> Value {
     json!({
         "conditions": [condition("QuotaReserved")],

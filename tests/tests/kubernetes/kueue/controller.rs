@@ -48,7 +48,8 @@ impl Controller {
             "multiKueue": { "dispatcherName": "fluvial.io/dispatcher" },
         });
         fs::write(folder.path().join("config"), config.to_string()).unwrap();
-        // Its metrics certificate has a fixed path, which only this process gets to see.
+        // Kueue reads its metrics certificate from a fixed path in `/etc`, so give this process a private overlay of
+        // `/etc`.
         let script = r#"mount -t overlay -o "lowerdir=$PWD/etc:/etc" etc /etc && exec "$@""#;
         let mut command = Command::new("unshare");
         command.args(["--mount", "sh", "-c", script, "sh"]).arg(bed_bin("kueue")).current_dir(folder.path());
@@ -177,7 +178,8 @@ fn jobs_wait_for_their_data_and_run_where_it_is() {
         until_event(&warm.cluster, object, "DatasetsNotCached", "TargetNotFound");
     }
 
-    // The manager's Job goes to the worker with half of its dataset, which loads the rest first.
+    // A Job submitted to the manager cluster goes to the worker that has cached half of its dataset. That worker loads
+    // the rest first.
     let train = submit(&manager, "train", "images", "");
     until_complete(&manager, "train");
     assert_eq!(object(&manager, &workload_path(&train))["status"]["clusterName"], "warm");
@@ -190,7 +192,7 @@ fn jobs_wait_for_their_data_and_run_where_it_is() {
     until(&manager, &workload_path(&moved), |workload| workload["status"]["clusterName"] == "cold");
     assert_eq!(loads(&cold).iter().map(|load| &load["status"]["phase"]).collect::<Vec<_>>(), ["Complete"]);
 
-    // The chart's own pod works.
+    // The multicluster program also works in the pod that its chart deploys.
     define(&warm.cluster, "cluster-inventory-crds");
     warm.cluster.kubectl(&["create", "namespace", "fleet"]).unwrap();
     let (_, kubeconfig) =

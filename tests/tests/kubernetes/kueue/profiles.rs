@@ -16,7 +16,7 @@ fn on_hub(name: &str) -> String {
     format!("/apis/fluvial.io/v1alpha1/clusters/{name}")
 }
 
-/// The field `value` of the entry of a status list whose `key` is `name`.
+/// Finds the entry of `list` whose field `key` equals `name`, and returns its field `value`.
 fn entry(list: &Value, (key, name): (&str, &str), value: &str) -> Value {
     list.as_array()
         .into_iter()

@@ -1,4 +1,5 @@
-//! A name that means one thing on the hub and another in a cluster, or in a later cluster, never mixes up their data.
+//! Tests that datasets with the same name never mix up their data, whether they are on the hub, in a cluster, or in a
+//! later cluster.
 
 use std::fs;
 
@@ -128,7 +129,8 @@ fn jobs_and_placements_get_the_dataset_that_they_name_or_say_why_not() {
     api.kubectl(&["wait", "--for=condition=Ready", "placement/far", "--namespace=team", "--timeout=60s"]).unwrap();
     until_placement(api, "disk", "Cached");
 
-    // The conflict can also arise the other way round.
+    // The name conflict also arises in the opposite order, when the cluster's own Dataset is created after the
+    // Placement.
     apply(&cluster, "disk", &folder(&federation, "later"), "disk-k");
     until_placement(api, "disk", "NameTaken");
     delete(&cluster, "disk");
@@ -210,7 +212,7 @@ fn placed_version_stays_bound_without_a_hub_and_a_silent_cluster_is_named() {
         fs::remove_file(federation.member_dir("k").join(file)).unwrap();
     }
     federation.run_member("k");
-    // Once a later Dataset has a status, the new agent has been through the existing ones.
+    // Create one more Dataset. Once it has a status, the new agent has processed all the existing ones.
     let later = "{apiVersion: data.fluid.io/v1alpha1, kind: Dataset, metadata: {name: witness}, \
                  spec: {mounts: [{mountPoint: 'dataset://default/absent'}]}}";
     cluster.create(later).unwrap();

@@ -37,7 +37,7 @@ fn hub_runs_migrations_and_backups_created_in_a_cluster() {
     let homes = federation.api.query("select storage, bytes, state from homes").unwrap();
     assert_eq!(homes, json!([{ "storage": "away", "bytes": 16 << 20, "state": "Ready" }]));
 
-    // To an external location, with credentials kept in the cluster.
+    // Migrate the dataset to an external bucket, with credentials that are kept in the cluster.
     let minio = Minio::start();
     minio.create_bucket("theirs");
     let keys = json!({ "access_key_id": minio.access_key, "secret_access_key": minio.secret_key });

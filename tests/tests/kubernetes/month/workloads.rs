@@ -1,4 +1,5 @@
-//! The pods that read and write throughout the month. Each logs a line for every attempt that fails.
+//! The pods that read and write datasets throughout the simulated month of operations. Each logs a line for every
+//! attempt that fails.
 
 use fluvial_tests::kubernetes::Installation;
 use fluvial_tests::kubernetes::reader::with_claim;
@@ -25,7 +26,7 @@ pub fn resources() -> Value {
     json!({ "requests": { "cpu": "10m", "memory": "16Mi" }, "limits": { "cpu": "1", "memory": "128Mi" } })
 }
 
-/// A pod, and how many of its failures are accounted for.
+/// A reader or writer pod, and the number of its logged failures that the test has accepted as expected.
 struct Workload {
     pod: String,
     /// The bucket key of the pod's counter, if the pod is a writer.
@@ -78,7 +79,8 @@ impl<'a> Workloads<'a> {
         workloads
     }
 
-    /// The Datasets reach their store by the name of a Service, as they would a store in the cluster.
+    /// Creates the Datasets. They reach their object store by the name of a Service, as they would reach a store in the
+    /// cluster.
     fn create_datasets(&self) {
         let cluster = &self.bed.cluster;
         let store = self.store;
@@ -113,13 +115,14 @@ impl<'a> Workloads<'a> {
         }
     }
 
-    /// Adds pods that are not root's, use subPaths, or have a sidecar. Their `fsGroup` gives them mounts of their own.
+    /// Adds pods that run as a non-root user, use subPaths, or have a sidecar. Their `fsGroup` gives them mounts of
+    /// their own.
     pub fn add_the_demanding_ones(&mut self) {
         self.add(&as_user(reader("user")), None);
         let mut sidecar = as_user(reader("sidecar"));
         sidecar["metadata"]["labels"] = json!({ "serverless.fluid.io/inject": "true" });
         sidecar["spec"]["terminationGracePeriodSeconds"] = 30.into();
-        // The webhook is back a moment after the agent's pod is ready.
+        // Retry, because the webhook answers only a moment after the agent's pod is ready.
         let file = self.bed.federation.folder().join("sidecar.json");
         std::fs::write(&file, sidecar.to_string()).unwrap();
         wait_for(LONG, "the webhook to add sidecars", || {

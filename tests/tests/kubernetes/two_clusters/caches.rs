@@ -1,4 +1,5 @@
-//! What a relayed cache can do besides being filled from a source.
+//! Tests caches of another cluster's datasets: writable datasets, tags that are copied back, the last copy of a
+//! version, and changing sources.
 
 use std::fs;
 

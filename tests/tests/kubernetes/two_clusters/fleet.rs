@@ -1,4 +1,5 @@
-//! The fleet of the guide, and what the steps do with it.
+//! Sets up the two-cluster fleet of `docs/guides/another-cluster.md`, and provides the helpers that the test's steps
+//! share.
 
 use std::fs;
 use std::os::unix::fs::symlink;
@@ -21,8 +22,8 @@ const GUIDE: &str = "docs/guides/another-cluster.md";
 /// How long one script may take, as an argument of `timeout`.
 const SCRIPT_DEADLINE: &str = "200s";
 
-/// A hub with separate teams in `a`, and the members `a` and `b`, which [`TEAM`] is granted. In `a`, the Dataset
-/// `photos` of the claim `uploads` is bound.
+/// The member clusters `a` and `b`, both granted to [`TEAM`], and a hub that runs in `a` and keeps teams separate. In
+/// `a`, the Dataset `photos` is bound, with the PVC `uploads` as its source.
 pub struct Fleet {
     pub a: Site,
     pub b: Site,
@@ -65,7 +66,8 @@ impl Fleet {
         fleet
     }
 
-    /// Runs the commands of one section of the guide as they are printed, and returns their output.
+    /// Runs the commands of one section of `docs/guides/another-cluster.md` as they are printed, and returns their
+    /// output.
     #[track_caller]
     pub fn follow_guide(&self, heading: &str) -> String {
         self.follow_page(GUIDE, heading)
@@ -82,7 +84,8 @@ impl Fleet {
         self.shell(&script)
     }
 
-    /// Runs a script with the files and variables that the guide expects, and returns its output.
+    /// Runs a script with the files and variables that `docs/guides/another-cluster.md` assumes, and returns its
+    /// output.
     #[track_caller]
     pub fn shell(&self, script: &str) -> String {
         let home = self.folder.path();
@@ -174,7 +177,8 @@ pub fn bind_dataset(site: &Site, name: &str, spec: &Value) {
     until_status(site, "datasets", name, |status| status["phase"] == "Bound");
 }
 
-/// Binds a Dataset of the new claim `NAME-disk`, which has `text` in `file`. Returns the claim's folder.
+/// Creates the PVC `NAME-disk` with `text` in its file `file`, and a Dataset with that source. Returns the PVC's folder
+/// once the Dataset is bound.
 #[track_caller]
 pub fn claim_dataset(site: &Site, name: &str, text: &str) -> PathBuf {
     let folder = site.claim(TEAM, &format!("{name}-disk"));

@@ -1,5 +1,5 @@
-//! A month in two clusters, as seeded steps: a database moves back and forth and readers in `b` go on, while agents
-//! restart, tags move, Placements change and the line is cut.
+//! Simulates a month in two clusters with seeded steps. A database moves back and forth and pods in `b` keep reading,
+//! while agents restart, tags move, Placements change and the network is cut.
 //!
 //! The judges are the database's own rows and the bytes that pods read. One round takes every kind of step in the order of
 //! its seed. `FLUVIAL_SEED` chooses the seed, and `FLUVIAL_MINUTES` runs rounds of fresh seeds for that long.

@@ -38,7 +38,8 @@ pub fn a_pod_in_b_reads_a_private_bucket_of_a(fleet: &Fleet) {
     assert_eq!(has_key, [true, false, false], "only a should have the key, and neither b nor the hub");
 }
 
-/// Unlike in the guide, `b` caches nothing of the dataset but the tag.
+/// Checks that a tagged version stays readable in cluster `b` when its source PVC changes. `b` caches only the tagged
+/// version of the dataset.
 pub fn a_tag_in_b_keeps_its_files_when_the_claim_changes(fleet: &Fleet) {
     let folder = claim_dataset(&fleet.a, "labels", "the first labels");
     fleet.team.fluvial(&["dataset", "tag", "labels", "v1"]).unwrap();

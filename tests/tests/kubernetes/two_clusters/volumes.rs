@@ -1,4 +1,5 @@
-//! A volume moves from `a` to `b`, and exporters give way to applications.
+//! Tests that a volume moves from cluster `a` to `b`, and that the pods that export a PVC release it when an
+//! application needs it.
 
 use std::fs;
 use std::path::Path;
@@ -103,7 +104,7 @@ pub fn restarts_in_mid_copy_lose_no_finished_file(fleet: &Fleet) {
         &json!({ "from": { "dataset": { "name": "big" } }, "to": to, "keepOwners": true }),
     );
 
-    // A file that is written again gets another inode.
+    // Inode numbers show which files a sync has rewritten, because a rewritten file gets a new inode.
     let inodes = || shell_in(&target, "ls -i").lines().map(|line| line.trim().to_owned()).collect::<Vec<_>>();
     let mut finished = Vec::new();
     for (site, namespace, prefix) in [

@@ -108,7 +108,8 @@ fn assignment_or_report_that_is_too_large_does_not_end_the_session() {
     federation.run_member("a");
     scans(&api, "other", &uri);
 
-    // The agent quotes the unknown option. Nothing listens on that port.
+    // The agent's error quotes the unknown option, whose name has a million bytes, so the status must truncate it.
+    // Nothing listens at the endpoint.
     let options = json!({ "endpoint": "http://127.0.0.1:1", "o".repeat(1_000_000): "value" });
     create(&api, &dataset("quoted", json!({ "mountPoint": "s3://bucket/", "options": options })));
     let failed =

@@ -68,7 +68,7 @@ fn hubs_and_agents_serve_metrics_to_authorized_callers() {
     api.path_storage("disk", "a", &folder.join("disk"));
     api.begin_migration("move-photos", "photos", "disk");
     api.fluvial(&["sync", "photos", "--to", "disk", "--follow"]).unwrap();
-    // A mount that fails: its directory is not empty.
+    // Create a mount that fails, because its directory is not empty.
     api.apply(&format!(
         "apiVersion: fluvial.io/v1alpha1\nkind: DatasetMount\nmetadata: {{name: photos}}\n\
          spec: {{dataset: photos, cluster: a, directory: {}}}",

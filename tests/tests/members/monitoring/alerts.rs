@@ -62,7 +62,8 @@ fn rules_and_dashboards_name_only_metrics_and_labels_that_exist() {
 
 #[test]
 fn alerts_about_the_data_fire_only_for_series_that_show_a_fault() {
-    // Each alert with its series, a sound value and a faulty one. They are judged 40 days after the time 0.
+    // Each case has an alert, its time series, a healthy value, and a value that must fire the alert. The rules are
+    // evaluated 40 days after the Unix epoch.
     let cases = [
         ("FluvialDatasetsAtRisk", "fluvial_datasets_at_risk", 0, 6),
         ("FluvialTagsAtRisk", "fluvial_tags_at_risk", 0, 1),
@@ -109,7 +110,7 @@ fn alerts_fire_for_a_lost_cluster_a_full_disk_and_two_stopped_hubs() {
         serde_yaml_ng::from_str(&api.fluvial(&["user", "create", "prometheus", "--token"]).unwrap()).unwrap();
     api.kubectl(&["create", "clusterrolebinding", "p", "--clusterrole=fluvial:metrics", "--user=prometheus"]).unwrap();
 
-    // The rules as shipped, without their waiting times.
+    // Use the shipped alert rules without their `for:` delays, so that alerts fire immediately.
     let rules: String =
         read("alerts.yaml").lines().filter(|line| !line.contains("  for: ")).map(|line| format!("{line}\n")).collect();
     fs::write(folder.join("alerts.yaml"), rules).unwrap();

@@ -67,7 +67,7 @@ fn an_operation_is_one_trace_from_the_command_to_the_transfer() {
     api.path_storage("disk", "a", &source);
     api.path_dataset("set", &source);
     api.path_storage("archive", "b", &fleet.folder().join("archive"));
-    // Slow enough for the stage to be seen.
+    // Limit the bandwidth, so that the stage `transfer` lasts long enough to get a span in the trace.
     let link = "{apiVersion: fluvial.io/v1alpha1, kind: Link, metadata: {name: slow}, \
                 spec: {from: a, to: b, bandwidthBytesPerSecond: 1000000}}";
     api.apply(link).unwrap();

@@ -14,7 +14,7 @@ use fluvial_tests::tree;
 use fluvial_tests::wait::wait_for;
 use serde_json::{Value, json};
 
-/// Several JVMs start slowly on a busy machine.
+/// The timeout for each wait. It is long because several JVMs start slowly on a busy machine.
 pub const DEADLINE: Duration = Duration::from_secs(300);
 const FILES: [(&str, usize); 4] = [("large.bin", 20 << 20), ("a b/ü.txt", 70_001), ("a b/deep/x", 4096), ("empty", 0)];
 pub const BYTES: u64 = (20 << 20) + 70_001 + 4096;
@@ -23,7 +23,7 @@ pub struct Fleet {
     pub federation: Federation,
     pub api: Api,
     pub minio: Minio,
-    /// The files that `s3://data/set` has too.
+    /// A local directory with the same files as `s3://data/set`.
     pub source: PathBuf,
     agents: Vec<&'static str>,
 }
@@ -90,7 +90,7 @@ impl Fleet {
             .take()
     }
 
-    /// Waits for a status of a Dataset, and returns it.
+    /// Waits until a Dataset's status satisfies `good`, and returns that status.
     #[track_caller]
     pub fn until(&self, name: &str, good: impl Fn(&Value) -> bool) -> Value {
         self.api.wait_long(DEADLINE, "dataset", name, "/status", good)["status"].take()
@@ -120,7 +120,8 @@ impl Fleet {
         self.until_cached(name, engine, bytes);
     }
 
-    /// Edits a runtime, and waits until `workers` of them have `capacity` bytes each.
+    /// Patches a runtime's spec, and waits until it has `workers` ready workers with a cache capacity of `capacity`
+    /// bytes each.
     #[track_caller]
     pub fn edit(&self, kind: &str, name: &str, spec: &Value, workers: u32, capacity: u64) {
         self.api.kubectl(&["patch", kind, name, "--type=merge", "-p", &json!({ "spec": spec }).to_string()]).unwrap();

@@ -30,7 +30,7 @@ fn readers_bypass_the_mount_process_beside_writers_and_across_restarts() {
     let file = mounted.directory.join("file");
     let contents = tree::bytes(1, SIZE);
     let assert_bypassed = |file: &Path| {
-        // The kernel releases the last writer's handle in the background.
+        // Retry, because the kernel releases the last writer's handle in the background.
         wait_for(DEADLINE, "a read by passthrough", || {
             let before = fs::metadata(file).map(|_| bytes_forwarded(folder))?;
             assert!(fs::read(file)? == contents);
@@ -48,7 +48,7 @@ fn readers_bypass_the_mount_process_beside_writers_and_across_restarts() {
     fs::write(&file, "less").unwrap();
     assert_eq!(fs::read(&file).unwrap(), b"less");
 
-    // Replaced behind the mount's back, as by another node.
+    // Replace the file directly in the engine, bypassing the dataset's mount, as another node would.
     let own = engines::own_mount(folder).unwrap();
     fs::write(own.join("new"), &contents).unwrap();
     fs::rename(own.join("new"), own.join("file")).unwrap();

@@ -22,7 +22,7 @@ pub fn request(method: &str, url: &str, headers: &[(&str, &str)]) -> Result<Resp
     Ok(Response::from_parts(head, body.read_to_vec()?))
 }
 
-/// What `fluvial dataset s3` prints.
+/// The connection settings that `fluvial dataset s3` prints, as JSON.
 #[derive(Clone)]
 pub struct Settings(pub Value);
 
@@ -64,13 +64,13 @@ impl Settings {
         request("HEAD", action.sign(VALID).as_str(), &[]).unwrap().status().as_u16()
     }
 
-    /// The object, or the status.
+    /// Returns an object's contents, or the HTTP status if the request fails.
     pub fn get(&self, key: &str) -> Result<Vec<u8>, u16> {
         let response = request("GET", &self.url("GET", key), &[]).unwrap();
         if response.status() == 200 { Ok(response.into_body()) } else { Err(response.status().as_u16()) }
     }
 
-    /// Keys and common prefixes of all pages.
+    /// Lists the bucket page by page, and returns all keys and common prefixes.
     pub fn list(&self, prefix: &str, delimiter: &str, page_size: usize) -> Vec<String> {
         let (bucket, keys) = self.bucket();
         let mut all = Vec::new();
@@ -98,7 +98,8 @@ impl Settings {
         }
     }
 
-    /// The descriptor that the socket passes, or the code of its error.
+    /// Asks the agent's socket to open `DATASET/PATH`. Returns the file descriptor if the reply passes one, or the
+    /// reply's error code.
     pub fn open(&self, key: &str, fetch: bool) -> Result<Option<File>, u64> {
         let (dataset, path) = key.split_once('/').unwrap();
         let mut request = self.with("namespace", "default").with("dataset", dataset).with("path", path).0;

@@ -100,7 +100,7 @@ fn the_background_check_repairs_what_the_kernel_reads() {
 // Promise: mounts/wrong-digest
 #[test]
 fn a_damaged_copy_is_named_and_another_is_read() {
-    // Either copy may be the one that is read first.
+    // Damage each of the two copies in turn, because either may be the one that is read first.
     for (damaged, intact) in [("one", "two"), ("two", "one")] {
         let (federation, large) = fleet(&[]);
         let api = &federation.api;

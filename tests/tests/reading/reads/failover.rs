@@ -14,7 +14,7 @@ use fluvial_tests::wait::wait_for;
 
 use super::client::Settings;
 
-/// Files of several parts, and of one.
+/// The sizes of the test files in bytes: one is read in several parts, and the other in one.
 const SIZES: [usize; 2] = [(2 << 20) + 7, 1000];
 
 fn cat(api: &Api, dataset: &str, path: &str) -> Vec<u8> {
@@ -23,7 +23,7 @@ fn cat(api: &Api, dataset: &str, path: &str) -> Vec<u8> {
     output.stdout
 }
 
-/// Whether the agent left a place because it was late, without waiting for the place's own error.
+/// Whether the agent's log shows that it gave up on a slow copy or source, without waiting for an error from it.
 fn left_a_late_place(federation: &Federation, cluster: &str) -> bool {
     let log = federation.log(&format!("member-{cluster}"));
     log.lines().any(|line| line.contains("a place failed or was late") && !line.contains("error="))
@@ -53,7 +53,7 @@ fn reads_outlive_a_lost_copy_and_a_lost_agent() {
     api.s3_storage_at("near", "a", "copies", &copies, &proxy.endpoint);
     api.fluvial(&["sync", "set", "--to", "near", "--wait"]).unwrap();
     let mount = Mounted::by(api, "set", "a", federation.folder().join("mount"));
-    // Cluster b has no cache.
+    // Read through cluster `b`, which has no cache of the dataset.
     let direct = Settings::of(api, &["set", "--cluster=b"]);
     let read_all = |case: &str| {
         for number in 0..SIZES.len() {

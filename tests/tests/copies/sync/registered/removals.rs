@@ -1,4 +1,4 @@
-//! What a pass leaves at the target, and how fast it reads.
+//! Tests which files a sync leaves at the target, and how fast it reads.
 
 use std::ffi::OsStr;
 use std::fs;

@@ -1,4 +1,4 @@
-//! Other fleets and datasets continue a copy, and learn no local path from it.
+//! Tests that another fleet or dataset can continue an existing copy, and that the copy reveals no local path to it.
 
 use std::fs;
 

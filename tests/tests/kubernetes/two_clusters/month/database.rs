@@ -1,4 +1,4 @@
-//! A SQLite database with a write-ahead log, which moves between the claims of both clusters as the guide says.
+//! A SQLite database with a write-ahead log, which syncs move back and forth between PVCs in the two clusters.
 
 use std::fs;
 use std::io::{BufRead as _, BufReader, Write as _};
@@ -50,7 +50,8 @@ impl Server {
         answer.trim().to_owned()
     }
 
-    /// A server that is killed leaves its last commits in the log. Otherwise it merges and removes the log.
+    /// Stops the server. If it is killed, its last commits stay in the write-ahead log. Otherwise it merges and removes
+    /// the log.
     fn stop(mut self, is_killed: bool) {
         let mut input = self.process.stdin.take().unwrap();
         if is_killed {
@@ -61,9 +62,10 @@ impl Server {
     }
 }
 
-/// The application is a server on the claim's folder, and a pod that holds the claim meanwhile.
+/// A simulated database application: a server process that works in a PVC's folder, and a pod that keeps the PVC in use
+/// meanwhile.
 pub(super) struct Database<'a> {
-    /// The cluster in which it runs, and the other one.
+    /// The cluster in which the database runs now, followed by the other cluster.
     sites: [(&'static str, &'a Site); 2],
     name: String,
     server: Option<Server>,
@@ -112,7 +114,7 @@ impl<'a> Database<'a> {
         kubectl(self.sites[0].1, &format!("delete pod {} --grace-period=1", self.name));
     }
 
-    /// Starts a pass, and returns its name.
+    /// Starts a sync of the database's files to the other cluster, and returns the sync's name.
     fn begin_pass(&mut self, deletes_foreign: bool) -> String {
         let [(from, source), (to, _)] = self.sites;
         self.passes += 1;
@@ -126,7 +128,7 @@ impl<'a> Database<'a> {
         name
     }
 
-    /// The message of a pass, which must complete.
+    /// Waits for a sync to end, asserts that it completed, and returns its status message.
     #[track_caller]
     fn until_complete(&self, pass: &str) -> String {
         let has_ended = |status: &serde_json::Value| status["phase"] == "Complete" || status["phase"] == "Failed";
@@ -158,7 +160,7 @@ impl<'a> Database<'a> {
         self.stop(deletes_foreign && random.random());
         let last = self.begin_pass(deletes_foreign);
         if deletes_foreign {
-            // The seed chooses the moment: before, during or after the pass.
+            // Restart an agent at a random moment, which may be before, during or after the sync.
             std::thread::sleep(Duration::from_millis(random.random_range(0..4000)));
             replace_agent([source, target].choose(random).unwrap());
         }

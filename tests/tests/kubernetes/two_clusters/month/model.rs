@@ -1,5 +1,5 @@
-//! A model of `a` whose tag `prod` is served in `b`. Each version rewrites its file, so the cache of `b` has the only copy
-//! of the earlier ones.
+//! A machine learning model in cluster `a`, whose tag `prod` is served in cluster `b`. Each version overwrites the
+//! model's file, so the cache of `b` has the only copy of earlier versions.
 
 use std::fs;
 use std::path::PathBuf;
@@ -19,7 +19,7 @@ pub(super) struct Model<'a> {
     tagged: usize,
     /// The version with which the running server has started.
     served: usize,
-    /// The versions whose Placement of `prod` exists.
+    /// The versions that currently have a Placement, which was created when the tag `prod` named them.
     placed: Vec<usize>,
 }
 
@@ -78,7 +78,8 @@ impl<'a> Model<'a> {
         self.fluvial(&format!("dataset tag NAME@{} prod --force", self.tagged));
     }
 
-    /// Points the Placement of the first version at the newest, so that nothing asks for the last copy of the first.
+    /// Changes the first version's Placement to the newest version, so that no Placement needs the last copy of the
+    /// first version any more.
     pub(super) fn edit_placement(&mut self) {
         let patch = format!(r#"--patch={{"spec":{{"version":"v{}"}}}}"#, self.newest);
         self.fleet.team.kubectl(&["patch", "placement", &format!("{}-1", self.name), "--type=merge", &patch]).unwrap();

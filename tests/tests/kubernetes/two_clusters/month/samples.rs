@@ -1,4 +1,5 @@
-//! Samples of `a` that a long training in `b` reads on demand. After each step it reads a file that nobody has read before.
+//! Training samples in cluster `a`, which a long-running pod in cluster `b` reads on demand. After each step of the
+//! test, the pod reads a file that nobody has read before.
 
 use std::fs;
 use std::path::PathBuf;
@@ -53,7 +54,8 @@ impl<'a> Samples<'a> {
         Self::until_reason(self.fleet, &self.name, &["NotPlaced"]);
     }
 
-    /// The read waits while the clusters cannot reach each other, and the Dataset says so.
+    /// Cuts the network between the clusters during a read. Checks that the read waits, and that the Dataset's status
+    /// reports the problem meanwhile.
     pub(super) fn read_through_a_cut(&mut self) {
         let fleet = self.fleet;
         let name = self.name.clone();
