@@ -4,6 +4,8 @@
 //! A deletion with `allowLoss=false`, as the command line sends it, is refused. Any other deletion gets a warning, so that
 //! controllers and `kubectl` can still delete what they have made.
 
+use std::collections::BTreeSet;
+
 use fluvial_base::store::KeyValue;
 use fluvial_hub_core::admission;
 use fluvial_hub_core::objects::visit_all;
@@ -31,14 +33,18 @@ struct Affected {
 impl Affected {
     /// Finds the versions whose last copy is in a Placement's cache. They count as kept if the cache would hold them
     /// after the Placement is gone, and otherwise as lost.
-    async fn of_placement(state: &ApiState, placement: &Placement) -> Result<Self, ApiError> {
+    async fn of_placement(
+        state: &ApiState,
+        placement: &Placement,
+        leaving_too: &BTreeSet<String>,
+    ) -> Result<Self, ApiError> {
         let mut affected = Self::default();
         if placement.spec.version.is_empty() {
             return Ok(affected);
         }
         visit_datasets(state, &Dataset::INFO.key(&placement.metadata.namespace, ""), |dataset| {
             let Some(status) = &dataset.status else { return };
-            let Some(version) = last_caches::of_placement(status, &placement.metadata.uid) else { return };
+            let Some(version) = last_caches::of_placement(status, &placement.metadata.uid, leaving_too) else { return };
             let is_kept = last_caches::outlives_placement(status, version);
             let list = if is_kept { &mut affected.kept } else { &mut affected.lost };
             list.push(last_caches::name(dataset, version));
@@ -48,10 +54,12 @@ impl Affected {
     }
 
     /// The versions that are lost by removing `cluster`.
-    async fn of_cluster(state: &ApiState, cluster: &str) -> Result<Self, ApiError> {
+    async fn of_cluster(state: &ApiState, cluster: &str, leaving_too: &BTreeSet<String>) -> Result<Self, ApiError> {
         let mut lost = Vec::new();
         visit_datasets(state, &Dataset::INFO.prefix(), |dataset| {
-            for version in dataset.status.iter().flat_map(|status| last_caches::of_cluster(status, cluster)) {
+            for version in
+                dataset.status.iter().flat_map(|status| last_caches::of_cluster(status, cluster, leaving_too))
+            {
                 lost.push(format!("{}/{}", dataset.metadata.namespace, last_caches::name(dataset, version)));
             }
         })
@@ -113,6 +121,8 @@ fn list(names: &[String]) -> String {
 /// Checks whether deleting a cluster, namespace, dataset or Placement would drop the last copy of a version, and
 /// returns warnings about such versions. Call this before deleting anything.
 ///
+/// `leaving_too` has the other objects that the same request deletes: the names of clusters, or the uids of Placements.
+///
 /// # Errors
 /// If a version would be lost, and the request forbids that.
 pub(crate) async fn check_deletion(
@@ -120,10 +130,11 @@ pub(crate) async fn check_deletion(
     info: &KindInfo,
     namespace: &str,
     name: &str,
+    leaving_too: &BTreeSet<String>,
     options: &Options,
 ) -> Result<Vec<String>, ApiError> {
     let affected = if admission::is::<Cluster>(info) {
-        Affected::of_cluster(state, name).await?
+        Affected::of_cluster(state, name, leaving_too).await?
     } else if admission::is::<Namespace>(info) {
         Affected::of_datasets(state, name, None).await?
     } else if admission::is::<Dataset>(info) {
@@ -131,7 +142,7 @@ pub(crate) async fn check_deletion(
     } else if admission::is::<Placement>(info)
         && let Some(found) = state.objects.get::<Placement>(namespace, name, Consistency::Stale).await?
     {
-        Affected::of_placement(state, &found.object).await?
+        Affected::of_placement(state, &found.object, leaving_too).await?
     } else {
         return Ok(Vec::new());
     };
@@ -172,7 +183,7 @@ pub(crate) async fn check_edit(
     if !last_caches::may_release(&old.spec, &new.spec) {
         return Ok(None);
     }
-    let affected = Affected::of_placement(state, &old).await?;
+    let affected = Affected::of_placement(state, &old, &BTreeSet::new()).await?;
     if affected.lost.is_empty() {
         return Ok(affected.kept_warning());
     }

@@ -1,5 +1,7 @@
 //! ① DELETE requests for one object or a collection: their options and responses.
 
+use std::collections::BTreeSet;
+
 use axum::response::Response;
 use fluvial_base::footprint::Footprint;
 use fluvial_base::memory::Account;
@@ -10,7 +12,7 @@ use fluvial_hub_core::path::Target;
 use fluvial_hub_core::status::{ApiError, Subject, deleted, json_response};
 use fluvial_hub_core::stored;
 use fluvial_hub_core::{garbage, namespaces};
-use fluvial_kinds::kinds::{Dataset, Namespace, Secret};
+use fluvial_kinds::kinds::{Cluster, Dataset, Namespace, Secret};
 use fluvial_kinds::resource::{Kind, KindInfo, Writers};
 use http::{HeaderMap, StatusCode};
 use serde::Deserialize;
@@ -99,12 +101,13 @@ async fn check_guards(
     info: &KindInfo,
     namespace: &str,
     name: &str,
+    leaving_too: &BTreeSet<String>,
     options: &Options,
 ) -> Result<Vec<String>, ApiError> {
     if admission::is::<Secret>(info) && options.flag("requireUnused")? {
         Box::pin(fleet_keys::require_unused(&state.objects, namespace, name)).await?;
     }
-    last_caches::check_deletion(state, info, namespace, name, options).await
+    last_caches::check_deletion(state, info, namespace, name, leaving_too, options).await
 }
 
 /// Handles `DELETE` of one object. The response warns about what the deletion loses or leaves behind.
@@ -124,7 +127,7 @@ pub async fn delete(
     let mut remaining_copies = copies::within(state, &target.kind.info, name).await;
     let info = &target.kind.info;
     let namespace = target.namespace_text();
-    let loss_warnings = Box::pin(check_guards(state, info, namespace, name, options)).await?;
+    let loss_warnings = Box::pin(check_guards(state, info, namespace, name, &BTreeSet::new(), options)).await?;
     let deletes_runtimes = admission::is::<Dataset>(info) && !deletion.dry_run && !deletion.orphan;
     let runtimes =
         if deletes_runtimes { admission::runtimes_of(&state.objects, namespace, name).await? } else { Vec::new() };
@@ -182,14 +185,18 @@ pub async fn delete_collection(
     let unlimited = ApiState { memory: Account::default(), ..state.clone() };
     let mut pages = read::pages(&unlimited, target, options).await?;
     let mut names = Vec::new();
+    // A dataset's status refers to clusters by name, and to Placements by uid.
+    let id_field = if admission::is::<Cluster>(info) { "name" } else { "uid" };
+    let mut leaving = BTreeSet::new();
     while let Some(objects) = pages.next(state).await? {
         let name = |object| ["namespace", "name"].map(|field| stored::meta(object, field).to_owned());
         names.extend(objects.iter().map(name));
+        leaving.extend(objects.iter().map(|object| stored::meta(object, id_field).to_owned()));
     }
     // Check all objects first, so that a refused request deletes none.
     let mut loss_warnings = Vec::new();
     for [namespace, name] in &names {
-        loss_warnings.extend(Box::pin(check_guards(state, info, namespace, name, options)).await?);
+        loss_warnings.extend(Box::pin(check_guards(state, info, namespace, name, &leaving, options)).await?);
     }
     if loss_warnings.len() > MAX_LOSS_WARNINGS {
         let omitted = loss_warnings.split_off(MAX_LOSS_WARNINGS).len();

@@ -3,6 +3,8 @@
 //! The hub leaves a tagged or current version in its last cache when its Placement ends. Any other version is removed
 //! with its Placement, and every version is lost with its cluster.
 
+use std::collections::BTreeSet;
+
 use crate::kinds::dataset::history::Version;
 use crate::kinds::{Dataset, DatasetStatus, PlacementSpec};
 
@@ -12,18 +14,25 @@ pub fn outlives_placement(status: &DatasetStatus, version: &Version) -> bool {
     version.only_cached && (version.number == status.version || (version.in_use && !version.tags.is_empty()))
 }
 
-/// The version that the Placement with this uid pins, if no other Placement pins it and only caches have it.
-pub fn of_placement<'a>(status: &'a DatasetStatus, uid: &str) -> Option<&'a Version> {
+/// The version that the Placement with this uid pins, if only caches have it and no Placement that stays pins it too.
+/// `leaving_too` has the uids of the Placements that are deleted together with this one.
+pub fn of_placement<'a>(status: &'a DatasetStatus, uid: &str, leaving_too: &BTreeSet<String>) -> Option<&'a Version> {
     // The keys of `placed_versions` have the form `PLACEMENT_UID@REFERENCE`.
-    let is_own = |id: &str| id.split_once('@').is_some_and(|(owner, _)| owner == uid);
-    let (_, number) = status.placed_versions.iter().find(|(id, _)| is_own(id))?;
-    let is_shared = status.placed_versions.iter().any(|(id, other)| other == number && !is_own(id));
-    status.version_numbered(*number).filter(|version| version.only_cached && !is_shared)
+    let pins = || status.placed_versions.iter().map(|(id, number)| (id.split('@').next().unwrap_or(id), *number));
+    let (_, number) = pins().find(|(owner, _)| *owner == uid)?;
+    let stays_pinned = pins().any(|(owner, pinned)| pinned == number && owner != uid && !leaving_too.contains(owner));
+    status.version_numbered(number).filter(|version| version.only_cached && !stays_pinned)
 }
 
-/// The versions of a dataset that only the cache of this cluster has.
-pub fn of_cluster<'a>(status: &'a DatasetStatus, cluster: &str) -> impl Iterator<Item = &'a Version> {
-    status.versions.iter().filter(move |version| version.only_cached && version.cached_in == [cluster])
+/// The versions of a dataset that the cache of this cluster has, and that exist nowhere else apart from the caches of
+/// the clusters in `leaving_too`.
+pub fn of_cluster<'a>(status: &'a DatasetStatus, cluster: &str, leaving_too: &BTreeSet<String>) -> Vec<&'a Version> {
+    let is_lost = |version: &&Version| {
+        let is_cached_here = version.cached_in.iter().any(|name| name == cluster);
+        let stays_cached = version.cached_in.iter().any(|name| name != cluster && !leaving_too.contains(name));
+        version.only_cached && is_cached_here && !stays_cached
+    };
+    status.versions.iter().filter(is_lost).collect()
 }
 
 /// Whether an edit of a Placement could let one of its clusters drop files of a version that it caches in full.
@@ -42,4 +51,25 @@ pub fn may_release(old: &PlacementSpec, new: &PlacementSpec) -> bool {
 pub fn name(dataset: &Dataset, version: &Version) -> String {
     let reference = version.tags.first().cloned().unwrap_or_else(|| version.number.to_string());
     format!("{}@{reference}", dataset.metadata.name)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_version_with_two_holders_is_lost_only_if_both_leave() {
+        let cached_in = vec!["a".to_owned(), "b".to_owned()];
+        let status = DatasetStatus {
+            versions: vec![Version { number: 1, only_cached: true, cached_in, ..Version::default() }],
+            placed_versions: [("a@1".to_owned(), 1), ("b@v1".to_owned(), 1)].into(),
+            ..DatasetStatus::default()
+        };
+        for (other, is_lost) in [("b", true), ("c", false)] {
+            let leaving_too = BTreeSet::from([other.to_owned()]);
+            assert_eq!(of_placement(&status, "a", &leaving_too).is_some(), is_lost, "{other}");
+            assert_eq!(of_cluster(&status, "a", &leaving_too).len(), usize::from(is_lost), "{other}");
+            assert!(of_cluster(&status, "d", &leaving_too).is_empty());
+        }
+    }
 }
