@@ -227,7 +227,7 @@ fn at_root(inputs: &Inputs<'_>, root: &Uri, location: &Location, plan: &mut Plan
 }
 
 /// Returns an existing Storage with the command's options and keys. If these differ from the stored ones, adds the new
-/// Secret and a note to the plan.
+/// Secret to the plan, and also a note if the keys or an option that affects behaviour have changed.
 fn change(
     inputs: &Inputs<'_>,
     existing: &Storage,

@@ -61,8 +61,9 @@ impl RawComparison<'_> {
         Ok(())
     }
 
-    /// Handles a raw key that has no record in the journal. An empty directory marker counts as added unless its
-    /// directory was copied. Any other key is reported as left out.
+    /// Handles a raw key that has no record in the journal. An empty directory marker counts as added, unless the
+    /// marker itself was copied as a directory, or only the manifest has a record of that directory. Any other key is
+    /// reported as left out.
     fn unrecorded(&self, row: &Listed, changes: &mut Changes) -> Result<(), TransferError> {
         let Some(directory) = raw_keys::marked_directory(&row.path).filter(|_| row.size() == 0) else {
             // An empty object with the name of a directory may be that directory's marker, which a copy in a folder

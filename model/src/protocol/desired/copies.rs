@@ -355,7 +355,8 @@ pub struct ServeWork {
 /// What is served to another cluster's cache.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct ServedCache {
-    /// The name of the set of connections over which the peer reads. The peer's assignment has the same name.
+    /// The name of the set of connections over which the peer reads. The peer's assignment gives the same name in
+    /// `RelayedSources::connections`.
     pub connections: String,
     /// The version to serve from this cluster's cache. Without it, the assignment's sources are served.
     #[serde(default, skip_serializing_if = "Option::is_none")]
