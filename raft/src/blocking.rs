@@ -2,7 +2,7 @@
 
 use std::io;
 
-pub(crate) use fluvial_runtime::known_bug;
+pub(crate) use fluvial_runtime::injected_bug;
 
 /// Runs `work` on the blocking pool. Once started, it completes even if the caller stops waiting.
 pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> io::Result<T> {

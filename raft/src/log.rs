@@ -37,7 +37,7 @@ pub use self::error::LogError;
 use self::error::{FORMAT, opening, read_error};
 use self::job::Job;
 use self::meta::{COMMITTED, EXTENT, Extent, PURGED, VOTE, read_meta, write_meta, write_value};
-use crate::blocking::{known_bug, seen};
+use crate::blocking::{injected_bug, seen};
 use crate::commit_counter::CommitCounter;
 use crate::health::Health;
 use crate::sizes::Sizes;
@@ -251,7 +251,7 @@ impl LogStore {
                 let mut queue = queue;
                 while let Some(first) = queue.recv().await {
                     let mut jobs = gather(first, &mut queue);
-                    if known_bug!(ReplyBeforeSync) {
+                    if injected_bug!(ReplyBeforeSync) {
                         reply_early(&mut jobs);
                     }
                     fluvial_runtime::simulation::disk_time().await;
@@ -539,9 +539,9 @@ impl Writer {
                     }
                 }
                 Job::Flush { .. } => {}
-                Job::Vote { .. } if known_bug!(VoteNotSynced) => {}
+                Job::Vote { .. } if injected_bug!(VoteNotSynced) => {}
                 Job::Vote { vote, .. } => write_meta(&txn, VOTE, &vote_out(vote))?,
-                Job::Truncate { .. } if known_bug!(TruncateInMemory) => extent.next = before,
+                Job::Truncate { .. } if injected_bug!(TruncateInMemory) => extent.next = before,
                 Job::Truncate { from, .. } => {
                     txn.prepare_cached("DELETE FROM entries WHERE idx >= ?1")?.execute([signed(*from)])?;
                 }

@@ -20,7 +20,7 @@ use prost::Message as _;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
-use crate::blocking::{blocking, is_simulated, known_bug};
+use crate::blocking::{blocking, injected_bug, is_simulated};
 use crate::catalog::machine::{Catalog, MachineError, Raft, StateMachine};
 use crate::catalog::query;
 use crate::catalog::snapshot::Snapshots;
@@ -417,7 +417,7 @@ fn open_files(
     // own log had not synced yet.
     let reused = Catalog::reuse(dir, projection, &space)?;
     let fits_log = |catalog: &Catalog| catalog.at.applied.map_or_else(|| log.cut_before() == 0, |id| log.reaches(id));
-    let reused = reused.filter(|catalog| known_bug!(AppliedApart) || fits_log(catalog));
+    let reused = reused.filter(|catalog| injected_bug!(AppliedApart) || fits_log(catalog));
 
     // A snapshot that the reused catalog has already passed is not needed to start, so it is verified later.
     let applied = reused.as_ref().and_then(|catalog| catalog.at.applied);

@@ -4,7 +4,7 @@
 //! [`Turns`] shares a number of permits fairly between tenants.
 //!
 //! Release builds use plain threads and TCP. With debug assertions, a thread can install a `simulation`, which runs
-//! blocking work inline and routes connections itself. It can also enable known bugs ([`known_bug`]) to prove that they
+//! blocking work inline and routes connections itself. It can also enable known bugs ([`injected_bug`]) to prove that they
 //! are detected.
 //!
 //! Deliberately absent: timers, randomness and disks, which are simulated at the level of tokio and the C library.
@@ -30,7 +30,7 @@ pub use turns::{Turn, Turns};
 /// Whether a known bug (`simulation::Bug`) is switched on, which only a simulation can do.
 #[cfg(debug_assertions)]
 #[macro_export]
-macro_rules! known_bug {
+macro_rules! injected_bug {
     ($bug:ident) => {
         $crate::simulation::bug($crate::simulation::Bug::$bug)
     };
@@ -38,13 +38,13 @@ macro_rules! known_bug {
 /// Whether a known bug is switched on, which only a simulation can do.
 #[cfg(not(debug_assertions))]
 #[macro_export]
-macro_rules! known_bug {
+macro_rules! injected_bug {
     ($bug:ident) => {
         $crate::none_is_shipped()
     };
 }
 
-/// The value of `known_bug!` in a release build, which never injects a bug.
+/// The value of `injected_bug!` in a release build, which never injects a bug.
 #[cfg(not(debug_assertions))]
 #[doc(hidden)]
 pub const fn none_is_shipped() -> bool {

@@ -17,7 +17,7 @@ use fluvial_proto::clients::{AgentServiceClient, RequestStream};
 use fluvial_proto::v1::agent_message::Message as Outbound;
 use fluvial_proto::v1::hub_message::Message as Inbound;
 use fluvial_proto::v1::{Ack, AgentMessage, Assign, Heartbeat, Hello, HubMessage, Synced, Welcome, WorkReport};
-use fluvial_runtime::known_bug;
+use fluvial_runtime::injected_bug;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, Sleep};
@@ -390,7 +390,7 @@ impl Session<'_> {
             return self.acknowledge(id, generation, RECOVERY_REFUSAL.to_owned()).await;
         }
         // A deliberate bug that tests can switch on: acknowledging before the assignment is on disk.
-        if known_bug!(AcknowledgeBeforeLedger) {
+        if injected_bug!(AcknowledgeBeforeLedger) {
             self.acknowledge(id.clone(), generation, String::new()).await?;
         }
         let same_history = self.same_history;

@@ -22,7 +22,7 @@ use openraft::{EntryPayload, OptionalSend};
 use prost::Message as _;
 use rusqlite::{Connection, params};
 
-use crate::blocking::{blocking, known_bug, seen};
+use crate::blocking::{blocking, injected_bug, seen};
 use crate::catalog::checkpoints::{Checkpoints, PageSums};
 use crate::catalog::position::{DamagedPosition, Position};
 use crate::catalog::schema::{self, read_state, replace_rows, write_state};
@@ -98,7 +98,7 @@ impl Catalog {
         let path = dir.join(file_name(generation));
         // A simulation can inject the bug `AppliedApart`, which commits the applied index before the data. That bug
         // shows only if the catalog is reused unchecked, so injecting it also skips the check.
-        let is_trusted = known_bug!(AppliedApart);
+        let is_trusted = injected_bug!(AppliedApart);
         let sums = if is_trusted { None } else { PageSums::recover(&path) };
         let is_intact = sums.is_some()
             || shutdown_checksum::open(&path).map_err(|source| MachineError::Dir { dir: dir.to_owned(), source })?;
@@ -232,7 +232,7 @@ impl Catalog {
         #[cfg(debug_assertions)]
         let mut digests = Vec::new();
         // A simulation can inject the bug of committing the applied index before the data.
-        if known_bug!(AppliedApart)
+        if injected_bug!(AppliedApart)
             && let Some(last) = entries.last()
         {
             let early = Position { applied: Some(last.log_id), ..at.clone() };
@@ -337,7 +337,7 @@ fn apply_txn(
         return Ok(Applied::Malformed { reason: format!("key {key:?} is written twice") });
     }
     for compare in &txn.compares {
-        if known_bug!(CompareSkipped) {
+        if injected_bug!(CompareSkipped) {
             continue;
         }
         let current = query::get(db, compare.key())?;
@@ -492,7 +492,7 @@ impl StateMachine {
         // Switch to the new catalog and tell the readers. A simulation can inject the bug of not telling them.
         *catalog = new;
         seen!(Installed { at: catalog.at.applied.map(Into::into), revision: catalog.at.revision });
-        if known_bug!(InstallUnannounced) {
+        if injected_bug!(InstallUnannounced) {
             return Ok(());
         }
         shared.replace(&catalog.path, generation, Revision(catalog.at.revision), catalog.at.entries());

@@ -17,7 +17,7 @@ use openraft::storage::RaftSnapshotBuilder;
 use rusqlite::backup::{Backup, StepResult};
 use rusqlite::{Connection, OpenFlags};
 
-use crate::blocking::{blocking, known_bug, seen};
+use crate::blocking::{blocking, injected_bug, seen};
 use crate::catalog::position::Position;
 use crate::catalog::schema::{open_reader, read_state};
 use crate::database;
@@ -257,7 +257,7 @@ impl Snapshots {
     /// Syncs `file`, renames it to be the current snapshot, and deletes the previous one. The file is discarded if the
     /// current snapshot is newer.
     fn make_current(&self, file: tempfile::NamedTempFile, retained: RetainedSnapshot) -> io::Result<()> {
-        if !known_bug!(SnapshotNotSynced) {
+        if !injected_bug!(SnapshotNotSynced) {
             file.as_file().sync_all()?;
         }
         let mut current = self.lock();

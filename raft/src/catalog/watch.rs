@@ -19,7 +19,7 @@ use fluvial_macros::dyn_async;
 use rusqlite::Connection;
 use tokio::sync::{Semaphore, watch};
 
-use crate::blocking::{blocking, known_bug};
+use crate::blocking::{blocking, injected_bug};
 use crate::catalog::query::event_bytes;
 use crate::catalog::wake::{Subscription, Watchers};
 use crate::catalog::{query, schema};
@@ -286,7 +286,7 @@ impl Drop for LocalWatch {
 #[dyn_async]
 impl WatchSource for LocalWatch {
     async fn next(&mut self) -> Result<Vec<Arc<Event>>, StoreError> {
-        // The `known_bug!` branches are faults that only a simulation injects.
+        // The `injected_bug!` branches are faults that only a simulation injects.
         loop {
             // Read the newest revision before this watcher's mark, or an event could be missed (see `wake`).
             let newest = self.shared.revision();
@@ -296,14 +296,14 @@ impl WatchSource for LocalWatch {
             if newest > self.at {
                 let (mut events, upto) = match self.shared.recent(self.at, marks.due.min(newest), &self.prefix) {
                     Some(recent) => recent,
-                    None if known_bug!(WatchDropsOnLag) => (Vec::new(), newest),
+                    None if injected_bug!(WatchDropsOnLag) => (Vec::new(), newest),
                     None => {
                         let at = self.at;
                         let prefix = self.prefix.clone();
                         self.shared.read_blocking(move |db| query::events(db, &prefix, at)).await?
                     }
                 };
-                if known_bug!(WatchCutsBatch) && events.len() > 1 {
+                if injected_bug!(WatchCutsBatch) && events.len() > 1 {
                     events.truncate(1);
                 }
                 self.at = self.at.max(upto);

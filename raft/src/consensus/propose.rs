@@ -15,7 +15,7 @@ use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use crate::blocking::known_bug;
+use crate::blocking::injected_bug;
 use crate::catalog::machine::Raft;
 use crate::context::{Inner, Proposal, Proposals};
 use crate::store::StoreError;
@@ -207,7 +207,7 @@ async fn deliver(inner: &Inner, mut batch: Vec<Proposal>) {
         for (proposal, outcome) in batch.into_iter().zip(outcomes) {
             let answer = match outcome {
                 ProposalOutcome::Applied(applied) => Ok(applied),
-                ProposalOutcome::Unknown(_) if known_bug!(RetryUnknown) => {
+                ProposalOutcome::Unknown(_) if injected_bug!(RetryUnknown) => {
                     to_retry.push(proposal);
                     continue;
                 }

@@ -15,7 +15,7 @@ use openraft::errors::{LinearizableReadError, RaftError};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
-use crate::blocking::known_bug;
+use crate::blocking::injected_bug;
 use crate::catalog::machine::Raft;
 use crate::consensus::propose::leader;
 use crate::context::{Inner, Reads, Waiting};
@@ -36,7 +36,7 @@ pub fn queue() -> (Reads, mpsc::Receiver<Waiting>) {
 /// `None` if this node is not the leader.
 pub async fn confirm_here(raft: &Raft) -> Result<Option<u64>, String> {
     #[cfg(debug_assertions)]
-    if known_bug!(ReadWithoutQuorum) {
+    if injected_bug!(ReadWithoutQuorum) {
         return Ok(unconfirmed_read_index(raft));
     }
     match raft.get_read_linearizer(ReadPolicy::ReadIndex).await {
@@ -50,7 +50,7 @@ pub async fn confirm_here(raft: &Raft) -> Result<Option<u64>, String> {
 pub async fn barrier(inner: &Inner) -> Result<(), StoreError> {
     let deadline = Instant::now() + inner.timings.request;
     let index = read_index(inner, deadline).await?;
-    if known_bug!(ReadWithoutWaiting) {
+    if injected_bug!(ReadWithoutWaiting) {
         return Ok(());
     }
     applied(inner, index, deadline).await

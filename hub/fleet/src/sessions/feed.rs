@@ -18,7 +18,7 @@ use fluvial_model::store::{Event, KeyValue, Revision};
 use fluvial_proto::v1;
 use fluvial_proto::v1::hub_message::Message;
 use fluvial_raft::{Consistency, ListRequest, StoreError, Watch};
-use fluvial_runtime::known_bug;
+use fluvial_runtime::injected_bug;
 
 /// A newly opened feed: its watch, initial queue and sync mode.
 pub(super) struct Feed {
@@ -61,8 +61,8 @@ impl Feed {
         let prefix = assignments_prefix(cluster);
         let failed = |source| ObjectError::Store { key: prefix.clone(), source };
         if same_history && cursor > Revision(0) && cursor <= objects.store.revision() {
-            // `known_bug!` injects a fault on purpose, to check that the simulation finds it.
-            let after = if known_bug!(FeedSkipsOfflineChanges) { objects.store.revision() } else { cursor };
+            // `injected_bug!` injects a fault on purpose, to check that the simulation finds it.
+            let after = if injected_bug!(FeedSkipsOfflineChanges) { objects.store.revision() } else { cursor };
             match objects.store.watch(&prefix, after).await {
                 Ok(watch) => {
                     let listing = list(objects, &prefix, Consistency::Stale).await?;

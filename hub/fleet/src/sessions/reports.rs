@@ -18,7 +18,7 @@ use fluvial_model::store::{Compare, Op, Txn, TxnOutcome};
 use fluvial_proto::v1;
 use fluvial_proto::v1::hub_message::Message;
 use fluvial_raft::{Consistency, StoreError};
-use fluvial_runtime::known_bug;
+use fluvial_runtime::injected_bug;
 use futures::StreamExt as _;
 use tokio::sync::{Notify, mpsc};
 use tokio::time::Instant;
@@ -205,7 +205,7 @@ impl Writer<'_> {
             match self.try_write(id, report, consistency).await {
                 Ok(Some(outcome)) => return outcome,
                 Ok(None) => consistency = Consistency::Linearizable,
-                Err(_) if known_bug!(ReportTakenForStored) => return Outcome::Stored,
+                Err(_) if injected_bug!(ReportTakenForStored) => return Outcome::Stored,
                 Err(error) => {
                     tracing::debug!(cluster = self.cluster, id, %error, "report not stored yet; waiting");
                     return Outcome::Deferred;
