@@ -287,17 +287,17 @@ impl Authority {
         &self,
         public_key: &impl PublicKeyData,
         identity: &Identity,
-        extra: &[SubjectAltName],
+        extra_names: &[SubjectAltName],
         now: Timestamp,
         issued_at: Timestamp,
         lifetime: Duration,
     ) -> Result<Leaf, Error> {
         identity.check().map_err(Error::Identity)?;
-        if !extra.is_empty() && !matches!(identity, Identity::Hub { .. }) {
+        if !extra_names.is_empty() && !matches!(identity, Identity::Hub { .. }) {
             return Err(Error::ExtraNames { identity: identity.path() });
         }
-        if extra.len() > EXTRA_NAMES_MAX {
-            return Err(Error::TooManyNames { count: extra.len() });
+        if extra_names.len() > EXTRA_NAMES_MAX {
+            return Err(Error::TooManyNames { count: extra_names.len() });
         }
         if lifetime < Duration::from_secs(1) {
             return Err(Error::Lifetime { lifetime });
@@ -320,16 +320,16 @@ impl Authority {
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = extended_key_usages(identity);
         params.subject_alt_names = vec![uri_san(&identity.uri(&self.trust_domain))?];
-        for name in extra {
+        for name in extra_names {
             params.subject_alt_names.push(name.to_san()?);
         }
-        let hex = hex::encode(serial.to_bytes());
+        let serial_hex = hex::encode(serial.to_bytes());
         params.serial_number = Some(serial);
         // The library can write only one organization into a subject, so the `subject` module replaces this draft's
         // subject.
         let draft = params.signed_by(public_key, &self.issuer).map_err(Error::Sign)?;
         let der = subject::with_subject(draft.der(), identity, self.issuer.key()).ok_or(Error::Subject)?;
-        Ok(Leaf { cert_pem: certificate_pem(&der), serial: hex, not_before, not_after })
+        Ok(Leaf { cert_pem: certificate_pem(&der), serial: serial_hex, not_before, not_after })
     }
 }
 

@@ -75,8 +75,8 @@ impl Denied {
         let is_hub = matches!(leaf.identity, Identity::Hub { .. });
         // Denying a cluster also denies its nodes and pods.
         let cluster_path = leaf.identity.cluster().map(|cluster| Identity::Cluster { name: cluster.to_owned() }.path());
-        for identity in std::iter::once(leaf.identity.path()).chain(cluster_path) {
-            if let Some(&until) = self.identities.get(&identity)
+        for path in std::iter::once(leaf.identity.path()).chain(cluster_path) {
+            if let Some(&until) = self.identities.get(&path)
                 && (is_hub || leaf.issued_at <= until)
             {
                 let identity = leaf.identity.path();

@@ -24,20 +24,20 @@ const FIELDS_AFTER_SUBJECT: usize = 2;
 pub(crate) fn with_subject(certificate: &[u8], identity: &Identity, signer: &impl SigningKey) -> Option<Vec<u8>> {
     // Take the certificate apart. Of its signed part (the TBSCertificate), keep the fields before and after the
     // subject.
-    let (before, after, algorithm) = parse_der(certificate, |reader| {
+    let (fields_before, fields_after, algorithm) = parse_der(certificate, |reader| {
         reader.read_sequence(|reader| {
-            let (before, after) = reader.next().read_sequence(|tbs| {
-                let mut fields =
+            let (fields_before, fields_after) = reader.next().read_sequence(|tbs| {
+                let mut read_fields =
                     |count: usize| (0..count).map(|_| tbs.next().read_der()).collect::<Result<Vec<_>, _>>();
-                let before = fields(FIELDS_BEFORE_SUBJECT)?;
+                let fields_before = read_fields(FIELDS_BEFORE_SUBJECT)?;
                 // Skip the old subject.
-                fields(1)?;
-                Ok((before, fields(FIELDS_AFTER_SUBJECT)?))
+                read_fields(1)?;
+                Ok((fields_before, read_fields(FIELDS_AFTER_SUBJECT)?))
             })?;
             let algorithm = reader.next().read_der()?;
             // Skip the old signature.
             reader.next().read_der()?;
-            Ok((before, after, algorithm))
+            Ok((fields_before, fields_after, algorithm))
         })
     })
     .ok()?;
@@ -45,9 +45,9 @@ pub(crate) fn with_subject(certificate: &[u8], identity: &Identity, signer: &imp
     // Rebuild the signed part with the new subject, sign it, and assemble the certificate.
     let tbs = construct_der(|writer| {
         writer.write_sequence(|writer| {
-            before.iter().for_each(|field| writer.next().write_der(field));
+            fields_before.iter().for_each(|field| writer.next().write_der(field));
             write_subject(writer.next(), identity);
-            after.iter().for_each(|field| writer.next().write_der(field));
+            fields_after.iter().for_each(|field| writer.next().write_der(field));
         });
     });
     let signature = signer.sign(&tbs).ok()?;

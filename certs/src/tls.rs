@@ -70,18 +70,18 @@ pub fn server_config(bundle: &Bundle) -> Result<ServerConfig, Error> {
     server_config_with(bundle, None)
 }
 
-/// Builds a server configuration like [`server_config`]. If `renews` is set, agents and nodes of that trust domain also
-/// complete the handshake with an expired certificate.
+/// Builds a server configuration like [`server_config`]. If `renewal_domain` is set, agents and nodes of that trust
+/// domain also complete the handshake with an expired certificate.
 ///
 /// The listener never treats such a peer as authenticated ([`crate::listen::Peer::expired`]).
-pub(crate) fn server_config_with(bundle: &Bundle, renews: Option<&TrustDomain>) -> Result<ServerConfig, Error> {
+pub(crate) fn server_config_with(bundle: &Bundle, renewal_domain: Option<&TrustDomain>) -> Result<ServerConfig, Error> {
     let provider = provider();
     let roots = Arc::new(root_store(bundle.roots())?);
     let verifier = WebPkiClientVerifier::builder_with_provider(roots, provider.clone())
         .allow_unauthenticated()
         .build()
         .map_err(Error::Verifier)?;
-    let verifier: Arc<dyn ClientCertVerifier> = match renews.cloned() {
+    let verifier: Arc<dyn ClientCertVerifier> = match renewal_domain.cloned() {
         Some(trust_domain) => Arc::new(AllowExpired { strict: verifier, trust_domain, provider: provider.clone() }),
         None => verifier,
     };

@@ -70,9 +70,9 @@ impl Connection {
     pub(super) async fn run(self) {
         let Self { stream, peer, authenticator, handler, ending, tasks, unauthenticated_slot } = self;
         // The connection's streams end with it, whichever side closes it.
-        let life = ending.now.child_token();
-        let _end_streams = life.clone().drop_guard();
-        let builder = http_server(handler.limits(&peer), TrackedExecutor { tasks, life: life.clone() });
+        let connection_life = ending.now.child_token();
+        let _end_streams = connection_life.clone().drop_guard();
+        let builder = http_server(handler.limits(&peer), TrackedExecutor { tasks, life: connection_life.clone() });
         let service = {
             let peer = peer.clone();
             hyper::service::service_fn(move |request| {
@@ -105,27 +105,27 @@ impl Connection {
 
         // Both `leaving` (a shutdown or a due renewal) and `rejected` stop new requests. Only `rejected` also sets a
         // `deadline` for the requests that are still running.
-        let mut finishing = false;
+        let mut is_finishing = false;
         let mut deadline: Option<Pin<Box<tokio::time::Sleep>>> = None;
         loop {
             tokio::select! {
-                done = connection.as_mut() => {
-                    if let Err(error) = done {
+                outcome = connection.as_mut() => {
+                    if let Err(error) = outcome {
                         debug!(address = %peer.address, %error, "connection ended");
                     }
                     return;
                 }
                 why = rejected.as_mut(), if deadline.is_none() => {
                     debug!(address = %peer.address, why, "connection closed");
-                    finishing = true;
+                    is_finishing = true;
                     connection.as_mut().graceful_shutdown();
                     deadline = Some(Box::pin(tokio::time::sleep(CLOSE_GRACE)));
                 }
                 () = async { if let Some(timer) = deadline.as_mut() { timer.await } }, if deadline.is_some() => return,
                 () = displaced.as_mut() => return debug!(address = %peer.address, "connection evicted to admit another"),
-                () = life.cancelled() => return,
-                () = leaving.as_mut(), if !finishing => {
-                    finishing = true;
+                () = connection_life.cancelled() => return,
+                () = leaving.as_mut(), if !is_finishing => {
+                    is_finishing = true;
                     connection.as_mut().graceful_shutdown();
                 }
             }
@@ -151,7 +151,7 @@ pub(super) async fn until_rejected(peer: &Peer, authenticator: &Authenticator) -
         tokio::time::sleep(REVOKED_LIFETIME).await;
         return "its certificate was revoked earlier";
     }
-    let mut changed = authenticator.denied_changed.clone();
+    let mut deny_list_updates = authenticator.denied_changed.clone();
     let expiry = async {
         while !time_left(verified).is_zero() {
             tokio::time::sleep(time_left(verified).min(CLOCK_CHECK)).await;
@@ -162,7 +162,7 @@ pub(super) async fn until_rejected(peer: &Peer, authenticator: &Authenticator) -
             if authenticator.denied.check(verified).is_err() {
                 return;
             }
-            if changed.changed().await.is_err() {
+            if deny_list_updates.changed().await.is_err() {
                 // The server is shutting down, so no more revocations can arrive.
                 std::future::pending::<()>().await;
             }

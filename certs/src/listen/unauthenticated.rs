@@ -67,13 +67,13 @@ impl UnauthenticatedConnections {
     pub fn enter(self: &Arc<Self>, address: IpAddr) -> Option<UnauthenticatedSlot> {
         let address = limit_key(address);
         let mut inner = self.inner();
-        let new = || Address { present: 0, permits: Arc::new(Semaphore::new(HANDSHAKES_PER_ADDRESS)) };
-        let of_address = inner.addresses.entry(address).or_insert_with(new);
-        if of_address.present >= PER_ADDRESS {
+        let new_entry = || Address { present: 0, permits: Arc::new(Semaphore::new(HANDSHAKES_PER_ADDRESS)) };
+        let address_entry = inner.addresses.entry(address).or_insert_with(new_entry);
+        if address_entry.present >= PER_ADDRESS {
             return None;
         }
-        of_address.present += 1;
-        let permits = of_address.permits.clone();
+        address_entry.present += 1;
+        let permits = address_entry.permits.clone();
         if inner.present.len() >= MAX
             && let Some((_, oldest)) = inner.present.pop_first()
         {
