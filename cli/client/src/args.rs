@@ -60,14 +60,14 @@ pub fn accept_namespaces(command: Command) -> Command {
     if is_for_one_namespace || command.is_hide_set() || forwards_arguments {
         return command;
     }
-    let mut missing = Vec::new();
+    let mut missing_options = Vec::new();
     if !has_option('n', "namespace") {
-        missing.push(Arg::new("any_namespace").short('n').long("namespace"));
+        missing_options.push(Arg::new("any_namespace").short('n').long("namespace"));
     }
     if !has_option('A', "all-namespaces") {
-        missing.push(Arg::new("any_namespaces").short('A').long("all-namespaces").action(ArgAction::SetTrue));
+        missing_options.push(Arg::new("any_namespaces").short('A').long("all-namespaces").action(ArgAction::SetTrue));
     }
-    command.args(missing.into_iter().map(|option| option.hide(true)))
+    command.args(missing_options.into_iter().map(|option| option.hide(true)))
 }
 
 /// Parses a duration such as `90`, `90s`, `15m` or `1h` into seconds.

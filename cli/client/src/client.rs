@@ -155,16 +155,17 @@ pub(crate) struct Connection {
 /// failover state, which lists the known hubs.
 ///
 /// If `server` is given, only that hub is used. Warns if the user's certificate expires soon.
-pub(crate) async fn connect_with_hubs(named: Option<PathBuf>, server: Option<&str>) -> Result<Connection> {
-    let path = kubeconfig(named)?;
+pub(crate) async fn connect_with_hubs(explicit_path: Option<PathBuf>, server: Option<&str>) -> Result<Connection> {
+    let path = kubeconfig(explicit_path)?;
     let reading_context = || format!("reading {}", path.display());
     let file = fluvial_kube::read_kubeconfig(&path).with_context(reading_context)?;
     let expiry = Expiry::of(&file, &path, jiff::Timestamp::now());
-    let hubs = server.map_or_else(|| KnownHubs::of(&file), KnownHubs::only);
+    let known_hubs = server.map_or_else(|| KnownHubs::of(&file), KnownHubs::only);
     let config = fluvial_kube::current_context(&file).with_context(reading_context)?;
-    let server = hubs.server.clone();
+    let server = known_hubs.server.clone();
     server.parse::<http::Uri>().with_context(|| format!("\"{server}\" is not a URL"))?;
-    let hubs = Failover::new(config, hubs).map_err(|error| anyhow!(error)).context("setting up the connection")?;
+    let hubs =
+        Failover::new(config, known_hubs).map_err(|error| anyhow!(error)).context("setting up the connection")?;
     let client = hubs.client();
 
     // Send the request even if the certificate has expired by this machine's clock, because only the hub's clock

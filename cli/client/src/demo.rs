@@ -71,11 +71,15 @@ async fn perform(show: &mut Show, client: Client, endpoint: &Endpoint, source: &
         ..Default::default()
     };
     retry::create(|| dataset::create(&client, NAMESPACE, request())).await?;
-    let mut listed = dataset::scanned(&client, NAMESPACE, DATASET, DATA_LIMIT, "").await?;
-    if let Some(report) = listed.report.take() {
+    let mut scanned_status = dataset::scanned(&client, NAMESPACE, DATASET, DATA_LIMIT, "").await?;
+    if let Some(report) = scanned_status.report.take() {
         show.note(&output::plain(&report.line()))?;
     }
-    show.done(&format!("{}, version {}", dataset::totals(DATASET, &listed), short_root(listed.root.as_deref())))?;
+    show.done(&format!(
+        "{}, version {}",
+        dataset::totals(DATASET, &scanned_status),
+        short_root(scanned_status.root.as_deref())
+    ))?;
 
     show.step("a Placement caches it in one cluster that can read it")?;
     show.done(&place_cache(&client).await?)?;
@@ -86,11 +90,12 @@ async fn perform(show: &mut Show, client: Client, endpoint: &Endpoint, source: &
 
     show.step("source and target are compared byte by byte, independently of Fluvial")?;
     let copy = cloud_copy(&client).await?;
-    let folder = endpoint.folder(&copy.uri)?;
-    let from = source.to_owned();
-    let same =
-        fluvial_runtime::spawn_blocking(move || compare::folders(&from, &folder)).await.context("comparing")??;
-    show.done(&format!("{} files, {}, all the same", same.files, output::bytes(same.bytes)))?;
+    let target_folder = endpoint.folder(&copy.uri)?;
+    let source_folder = source.to_owned();
+    let compared_totals = fluvial_runtime::spawn_blocking(move || compare::folders(&source_folder, &target_folder))
+        .await
+        .context("comparing")??;
+    show.done(&format!("{} files, {}, all the same", compared_totals.files, output::bytes(compared_totals.bytes)))?;
 
     show.step("three SQL queries on the catalog")?;
     for sql in QUERIES {
@@ -102,12 +107,12 @@ async fn perform(show: &mut Show, client: Client, endpoint: &Endpoint, source: &
     show.done("answered from the catalog, linearizable")?;
 
     show.step("the cluster onprem is removed")?;
-    let mut reported = Vec::new();
+    let mut progress_lines = Vec::new();
     cluster::remove(&client, ONPREM, Default::default(), Some(STEP_LIMIT), &mut |line: &str| {
-        reported.push(line.to_owned())
+        progress_lines.push(line.to_owned())
     })
     .await?;
-    reported.iter().try_for_each(|line| show.note(line))?;
+    progress_lines.iter().try_for_each(|line| show.note(line))?;
     show.done("its cache is emptied and its certificate revoked")?;
 
     show.step("the dataset is still complete in the cloud")?;

@@ -51,21 +51,21 @@ pub fn load(path: &Path) -> Result<Vec<Loaded>> {
 
 /// Reads a manifest file, or stdin for `-`, as text. Fails if it exceeds `MAX_INPUT`.
 fn read(file: &Path) -> Result<String> {
-    let shown = || format!("reading {}", file.display());
+    let reading_context = || format!("reading {}", file.display());
     let mut bytes = Vec::new();
     let size = if file.as_os_str() == "-" {
         std::io::stdin().lock().take(MAX_INPUT + 1).read_to_end(&mut bytes).context("reading stdin")?
     } else {
         std::fs::File::open(file)
-            .with_context(shown)?
+            .with_context(reading_context)?
             .take(MAX_INPUT + 1)
             .read_to_end(&mut bytes)
-            .with_context(shown)?
+            .with_context(reading_context)?
     };
     if size as u64 > MAX_INPUT {
         bail!("{} has more than {MAX_INPUT} bytes", file.display());
     }
-    decode(bytes).with_context(shown)
+    decode(bytes).with_context(reading_context)
 }
 
 /// Decodes UTF-8, or UTF-16 with a byte order mark, which PowerShell writes.
@@ -103,25 +103,27 @@ fn check_duplicates(file: &str, text: &str) -> Result<()> {
 /// Parses the objects in a JSON or YAML text. Lists are split into their items, and empty documents are skipped. `file`
 /// names the text in errors.
 fn documents(file: &str, text: &str) -> Result<Vec<Loaded>> {
-    let at = |position: usize| format!("{file}, document {}", position + 1);
+    let describe_position = |position: usize| format!("{file}, document {}", position + 1);
     // JSON first: a YAML parser refuses surrogate pairs and concatenated objects.
     let as_json: Result<Vec<Value>, _> = serde_json::Deserializer::from_str(text).into_iter().collect();
     let values = match as_json.or_else(|_| yaml_documents(text)) {
         Ok(values) => values,
         Err(InvalidYaml { index, error }) if is_too_deep(&error) => {
-            bail!("{}: it is nested deeper than the maximum of {MAX_OBJECT_DEPTH} levels", at(index))
+            bail!("{}: it is nested deeper than the maximum of {MAX_OBJECT_DEPTH} levels", describe_position(index))
         }
-        Err(InvalidYaml { index, error }) => return Err(error).context(at(index)),
+        Err(InvalidYaml { index, error }) => return Err(error).context(describe_position(index)),
     };
     check_duplicates(file, text)?;
-    let mut found = Vec::new();
+    let mut objects = Vec::new();
     for (position, value) in values.into_iter().enumerate().filter(|(_, value)| !value.is_null()) {
         let Some(item_kind) = value["kind"].as_str().and_then(|kind| kind.strip_suffix("List")) else {
-            found.push(Loaded { at: at(position), body: value });
+            objects.push(Loaded { at: describe_position(position), body: value });
             continue;
         };
-        let Some(items) = value["items"].as_array() else { bail!("{}: a List without items", at(position)) };
-        for (n, mut item) in items.iter().cloned().enumerate() {
+        let Some(items) = value["items"].as_array() else {
+            bail!("{}: a List without items", describe_position(position))
+        };
+        for (item_index, mut item) in items.iter().cloned().enumerate() {
             // The items of a typed list, such as a `DatasetList`, may omit their kind and API version, so add them.
             if !item_kind.is_empty()
                 && let Some(fields) = item.as_object_mut()
@@ -129,11 +131,12 @@ fn documents(file: &str, text: &str) -> Result<Vec<Loaded>> {
                 fields.entry("apiVersion").or_insert_with(|| value["apiVersion"].clone());
                 fields.entry("kind").or_insert_with(|| json!(item_kind));
             }
-            found.push(Loaded { at: format!("{}, item {}", at(position), n + 1), body: item });
+            objects
+                .push(Loaded { at: format!("{}, item {}", describe_position(position), item_index + 1), body: item });
         }
     }
-    found.iter_mut().for_each(|object| scalars::convert(&mut object.body));
-    Ok(found)
+    objects.iter_mut().for_each(|object| scalars::convert(&mut object.body));
+    Ok(objects)
 }
 
 /// The documents of a YAML text, or the first error with the index of its document.
@@ -149,11 +152,11 @@ fn yaml_documents(text: &str) -> Result<Vec<Value>, InvalidYaml> {
     };
     // The parser takes minutes on very many unclosed brackets. Counting them is not enough, since those inside strings
     // are harmless. So first parse growing prefixes of the text, which fail quickly if it is nested too deeply.
-    let mut open = MAX_OPEN;
-    while let Some(end) = bracket_beyond(text.as_bytes(), open) {
+    let mut bracket_limit = MAX_OPEN;
+    while let Some(end) = bracket_beyond(text.as_bytes(), bracket_limit) {
         match parse(&text[..end]) {
             Err(invalid) if is_too_deep(&invalid.error) => return Err(invalid),
-            _ => open *= 2,
+            _ => bracket_limit *= 2,
         }
     }
     parse(text)

@@ -82,9 +82,11 @@ pub(crate) fn examples(lines: &[&str]) -> String {
     for line in lines.iter().take(MAX_EXAMPLES) {
         let mut rest = format!("  {line}");
         // Break before the last option that begins within the width, but not within the indentation of five spaces.
-        while let Some(at) = rest.get(..WIDTH).and_then(|start| start.rfind(" --")).filter(|at| *at > 5) {
-            let _ = write!(text, "\n{} \\", &rest[..at]);
-            rest = format!("     {}", &rest[at..]);
+        while let Some(break_index) =
+            rest.get(..WIDTH).and_then(|start| start.rfind(" --")).filter(|break_index| *break_index > 5)
+        {
+            let _ = write!(text, "\n{} \\", &rest[..break_index]);
+            rest = format!("     {}", &rest[break_index..]);
         }
         text.extend(["\n", &rest]);
     }
@@ -94,22 +96,23 @@ pub(crate) fn examples(lines: &[&str]) -> String {
 /// Adds tips to the error for an unknown command or argument. The parser's own suggestions are based only on spelling,
 /// and may name hidden commands.
 pub fn with_tips(mut error: Error, root: &Command, words: &[OsString]) -> Error {
-    let guessed = if error.use_stderr() { tips_for_guess(root, words) } else { Vec::new() };
-    if !guessed.is_empty() {
+    let guess_tips = if error.use_stderr() { tips_for_guess(root, words) } else { Vec::new() };
+    if !guess_tips.is_empty() {
         error.remove(ContextKind::SuggestedArg);
         error.remove(ContextKind::SuggestedSubcommand);
-        error.insert(ContextKind::Suggested, ContextValue::StyledStrs(guessed.into_iter().map(Into::into).collect()));
+        error
+            .insert(ContextKind::Suggested, ContextValue::StyledStrs(guess_tips.into_iter().map(Into::into).collect()));
         return error;
     }
 
     // Find the unknown word, and the command after which it was typed.
-    let unknown =
+    let unknown_word =
         [ContextKind::InvalidSubcommand, ContextKind::InvalidArg].into_iter().find_map(|kind| error.get(kind));
-    let Some(ContextValue::String(word)) = unknown.cloned() else { return error };
+    let Some(ContextValue::String(word)) = unknown_word.cloned() else { return error };
     let mut parent = root;
     let mut path = String::new();
-    for before in words.iter().skip(1).take_while(|before| **before != *word) {
-        if let Some(command) = parent.find_subcommand(before) {
+    for earlier_word in words.iter().skip(1).take_while(|earlier_word| **earlier_word != *word) {
+        if let Some(command) = parent.find_subcommand(earlier_word) {
             parent = command;
             path.extend([command.get_name(), " "]);
         }
@@ -127,12 +130,12 @@ pub fn with_tips(mut error: Error, root: &Command, words: &[OsString]) -> Error 
 
     // For an unknown subcommand, suggest synonyms. Failing that, keep the parser's suggestions, without hidden
     // commands.
-    let meant = suggested_commands(root, &path, &word);
-    let similar = error.remove(ContextKind::SuggestedSubcommand);
-    if !meant.is_empty() {
-        let tip = format!("try 'fluvial {}'", meant.join("' or 'fluvial "));
+    let synonyms = suggested_commands(root, &path, &word);
+    let parser_suggestions = error.remove(ContextKind::SuggestedSubcommand);
+    if !synonyms.is_empty() {
+        let tip = format!("try 'fluvial {}'", synonyms.join("' or 'fluvial "));
         error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![tip.into()]));
-    } else if let Some(ContextValue::Strings(mut names)) = similar {
+    } else if let Some(ContextValue::Strings(mut names)) = parser_suggestions {
         names.retain(|name| !parent.find_subcommand(name).is_some_and(Command::is_hide_set));
         if !names.is_empty() {
             error.insert(ContextKind::SuggestedSubcommand, ContextValue::Strings(names));
@@ -153,28 +156,29 @@ pub fn tips_for_guess(root: &Command, words: &[OsString]) -> Vec<String> {
 /// one source.
 fn tip_for_unknown_argument(command: &Command, word: &str, words: &[OsString]) -> Option<String> {
     let has_option = |long: &str| command.get_arguments().any(|option| option.get_long() == Some(long));
-    let Some(given) = word.strip_prefix("--") else {
+    let Some(option_name) = word.strip_prefix("--") else {
         // If the target is given already, or another word follows, this word is a second source. Suggesting it as the
         // target would get it overwritten.
         let has_target = words.iter().any(|other| other == "--to" || other.as_encoded_bytes().starts_with(b"--to="));
-        let mut following = words.iter().skip_while(|other| *other != word).skip(1);
+        let mut following_words = words.iter().skip_while(|other| *other != word).skip(1);
         let is_second_source =
-            has_target || following.next().is_some_and(|next| !next.as_encoded_bytes().starts_with(b"-"));
+            has_target || following_words.next().is_some_and(|next| !next.as_encoded_bytes().starts_with(b"-"));
         if is_second_source {
             return (command.get_name() == "sync" && !word.starts_with('-')).then(|| guesses::ONE_SOURCE.to_owned());
         }
         return (has_option("to") && !word.starts_with('-'))
             .then(|| format!("a target comes after --to: try '--to {word}'"));
     };
-    let is_meant =
-        |(words, long, _): &&(&str, &str, &str)| words.split(' ').any(|word| word == given) && has_option(long);
-    OPTION_SYNONYMS.iter().find(is_meant).map(|(.., usage)| format!("try {usage}"))
+    let is_matching_synonym = |(synonyms, long, _): &&(&str, &str, &str)| {
+        synonyms.split(' ').any(|synonym| synonym == option_name) && has_option(long)
+    };
+    OPTION_SYNONYMS.iter().find(is_matching_synonym).map(|(.., usage)| format!("try {usage}"))
 }
 
 /// The commands that the user may mean by `word` after the command `path`: its synonyms under `path` or, failing that,
 /// a command named `word` elsewhere.
 fn suggested_commands(root: &Command, path: &str, word: &str) -> Vec<String> {
-    let exists = |line: &String| {
+    let is_command = |line: &String| {
         line == "--version"
             || line
                 .split(' ')
@@ -186,13 +190,13 @@ fn suggested_commands(root: &Command, path: &str, word: &str) -> Vec<String> {
         .iter()
         .filter(|(words, _)| words.split(' ').any(|synonym| synonym == word))
         .flat_map(|(_, commands)| *commands);
-    let mut found: Vec<String> = synonyms.map(|line| format!("{path}{line}")).filter(exists).collect();
-    if found.is_empty() {
+    let mut suggestions: Vec<String> = synonyms.map(|line| format!("{path}{line}")).filter(is_command).collect();
+    if suggestions.is_empty() {
         if path.is_empty() {
-            found.extend(root.get_subcommands().map(|noun| format!("{} {word}", noun.get_name())));
+            suggestions.extend(root.get_subcommands().map(|noun| format!("{} {word}", noun.get_name())));
         }
-        found.push(word.to_owned());
-        found.retain(exists);
+        suggestions.push(word.to_owned());
+        suggestions.retain(is_command);
     }
-    found
+    suggestions
 }

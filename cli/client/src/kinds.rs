@@ -45,25 +45,26 @@ impl Kinds {
     /// # Errors
     /// If the name is unknown or ambiguous; the message lists the choices.
     pub(crate) fn named(&self, word: &str) -> Result<&Kind> {
-        let lower = word.to_ascii_lowercase();
-        let (name, group) = lower.split_once('.').map_or((lower.as_str(), None), |(name, group)| (name, Some(group)));
+        let lowercase_word = word.to_ascii_lowercase();
+        let (name, group) =
+            lowercase_word.split_once('.').map_or((lowercase_word.as_str(), None), |(name, group)| (name, Some(group)));
         let name = crate::nouns::resource(name).unwrap_or(name);
         let is_meant = |kind: &&Kind| {
             let names = [&kind.plural, &kind.singular, &kind.kind.to_ascii_lowercase()];
-            (names.iter().any(|n| *n == name) || kind.short_names.iter().any(|n| n == name))
-                && group.is_none_or(|group| group == kind.group)
+            let has_name = names.iter().any(|long| *long == name) || kind.short_names.iter().any(|short| short == name);
+            has_name && group.is_none_or(|group| group == kind.group)
         };
-        let found: Vec<&Kind> = self.0.iter().filter(is_meant).collect();
-        match found.as_slice() {
-            [one] => Ok(one),
+        let matching_kinds: Vec<&Kind> = self.0.iter().filter(is_meant).collect();
+        match matching_kinds.as_slice() {
+            [only_kind] => Ok(only_kind),
             [] => {
-                let mut known: Vec<&str> = self.0.iter().map(|kind| kind.plural.as_str()).collect();
-                known.sort_unstable();
-                bail!("there is no kind \"{}\": the hub serves {}", printable(word), known.join(", "))
+                let mut served_plurals: Vec<&str> = self.0.iter().map(|kind| kind.plural.as_str()).collect();
+                served_plurals.sort_unstable();
+                bail!("there is no kind \"{}\": the hub serves {}", printable(word), served_plurals.join(", "))
             }
-            many => {
-                let full: Vec<String> = many.iter().map(|kind| kind.resource()).collect();
-                bail!("\"{}\" may mean {}: write it in full", printable(word), full.join(" or "))
+            several_kinds => {
+                let full_names: Vec<String> = several_kinds.iter().map(|kind| kind.resource()).collect();
+                bail!("\"{}\" may mean {}: write it in full", printable(word), full_names.join(" or "))
             }
         }
     }
@@ -123,25 +124,25 @@ impl Kind {
     }
 }
 
-/// Returns `name` if it is safe to use in a URL path without escaping. `what` is the kind of object, such as `dataset`,
+/// Returns `name` if it is safe to use in a URL path without escaping. `noun` is the kind of object, such as `dataset`,
 /// for the error message.
 ///
 /// # Errors
 /// If it is not a valid object name.
-pub fn in_path<'a>(what: &str, name: &'a str) -> Result<&'a str> {
+pub fn in_path<'a>(noun: &str, name: &'a str) -> Result<&'a str> {
     let Some(problem) = NameRule::Dns1123Subdomain.problem(name) else { return Ok(name) };
     let is_valid = |part: &str| NameRule::Dns1123Label.problem(part).is_none();
     match name.split_once('/') {
-        Some((namespace, own)) if what == "dataset" && is_valid(namespace) && is_valid(own) => {
-            bail!("dataset \"{name}\": give the namespace by itself, as in `{own} -n {namespace}`")
+        Some((namespace, bare_name)) if noun == "dataset" && is_valid(namespace) && is_valid(bare_name) => {
+            bail!("dataset \"{name}\": give the namespace by itself, as in `{bare_name} -n {namespace}`")
         }
-        _ if what == "dataset" && (name.starts_with(['/', '~']) || name.starts_with("./") || name.contains("://")) => {
+        _ if noun == "dataset" && (name.starts_with(['/', '~']) || name.starts_with("./") || name.contains("://")) => {
             bail!(
                 "this command takes the name of a dataset, not a location: `fluvial dataset list -o wide` shows the names \
              with their sources, and `fluvial dataset create NAME --source LOCATION` makes one"
             )
         }
-        _ => bail!("{what} \"{}\": {problem}", printable(name)),
+        _ => bail!("{noun} \"{}\": {problem}", printable(name)),
     }
 }
 

@@ -43,31 +43,32 @@ pub(crate) async fn post_and_wait(client: &Client, path: &str, request: &Value) 
     Ok(answer)
 }
 
-/// Reads a response of JSON lines, and prints the text that `show` returns for each. If the hub cannot finish the
+/// Reads a response of JSON lines, and prints the text that `format_row` returns for each. If the hub cannot finish the
 /// response, its last line is `{"error": …}`, which becomes an error here.
 ///
-/// `url` and `what` name the response in errors.
+/// `url` and `response_name` name the response in errors.
 pub(crate) async fn print(
     mut body: Body,
     url: &str,
-    what: &str,
-    mut show: impl FnMut(&Value) -> Result<String>,
+    response_name: &str,
+    mut format_row: impl FnMut(&Value) -> Result<String>,
 ) -> Result<()> {
     let mut buffer: Vec<u8> = Vec::new();
     while let Some(data) = chunk(&mut body, url).await? {
         buffer.extend_from_slice(&data);
         let Some(end) = buffer.iter().rposition(|byte| *byte == b'\n') else { continue };
         let lines: Vec<u8> = buffer.drain(..=end).collect();
-        let mut shown = String::new();
+        let mut text = String::new();
         for line in lines.split(|byte| *byte == b'\n').filter(|line| !line.is_empty()) {
-            let row: Value = serde_json::from_slice(line).with_context(|| format!("reading a line of the {what}"))?;
+            let row: Value =
+                serde_json::from_slice(line).with_context(|| format!("reading a line of the {response_name}"))?;
             if let Some(error) = row.get("error") {
-                output::write(output::plain_lines(&shown).as_bytes())?;
-                bail!("the {what} was interrupted: {}", output::cell(error));
+                output::write(output::plain_lines(&text).as_bytes())?;
+                bail!("the {response_name} was interrupted: {}", output::cell(error));
             }
-            shown += &show(&row)?;
+            text += &format_row(&row)?;
         }
-        output::write(output::plain_lines(&shown).as_bytes())?;
+        output::write(output::plain_lines(&text).as_bytes())?;
     }
     Ok(())
 }

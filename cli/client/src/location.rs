@@ -31,19 +31,19 @@ pub(crate) fn parse(text: &str) -> Result<Uri> {
 /// Fails if `text` looks like a mistyped URI, such as `s3:/bucket`, or like an rclone remote. Text that names an
 /// existing local path passes.
 pub(crate) fn refuse_mistyped(text: &str) -> Result<()> {
-    let (first, rest) = text.split_at(text.find([':', '/']).unwrap_or(text.len()));
-    if first.is_empty() || Path::new(text).exists() {
+    let (scheme, rest) = text.split_at(text.find([':', '/']).unwrap_or(text.len()));
+    if scheme.is_empty() || Path::new(text).exists() {
         return Ok(());
     }
-    let shown = redacted(text);
+    let redacted_text = redacted(text);
     let path = redacted(rest.trim_start_matches([':', '/']));
-    match backends::find(&first.to_ascii_lowercase()) {
+    match backends::find(&scheme.to_ascii_lowercase()) {
         Some(_) if rest.starts_with(':') || rest.starts_with("//") => {
-            let root = if first == "file" { "/" } else { "" };
-            bail!("\"{shown}\" is not a URI: did you mean {}://{root}{path}?", first.to_ascii_lowercase())
+            let root = if scheme == "file" { "/" } else { "" };
+            bail!("\"{redacted_text}\" is not a URI: did you mean {}://{root}{path}?", scheme.to_ascii_lowercase())
         }
-        None if rest.starts_with(':') && !first.starts_with('.') => {
-            bail!("\"{shown}\" is not a URI: write a bucket as s3://BUCKET/PREFIX, or a folder as ./NAME")
+        None if rest.starts_with(':') && !scheme.starts_with('.') => {
+            bail!("\"{redacted_text}\" is not a URI: write a bucket as s3://BUCKET/PREFIX, or a folder as ./NAME")
         }
         _ => Ok(()),
     }

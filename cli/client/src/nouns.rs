@@ -73,14 +73,14 @@ pub fn add_verbs(mut root: Command) -> Command {
         root = root.subcommand(Command::new(noun).about(about).subcommand_required(true).arg_required_else_help(true));
     }
     for (verb, name) in VERBS {
-        let Some(generic) = root.find_subcommand(name).cloned() else { continue };
+        let Some(generic_command) = root.find_subcommand(name).cloned() else { continue };
         for (noun, resource) in NOUNS {
             // Only the hub writes join tokens, so they get neither `edit` nor `label`.
             let applies = noun != "token" || !matches!(verb, "edit" | "label");
             if applies && root.find_subcommand(noun).is_some_and(|noun| noun.find_subcommand(verb).is_none()) {
                 let VerbHelp { about, arguments } = verb_help(verb, noun.trim_end_matches('s'));
                 let example = help::examples(&[&format!("fluvial {noun} {verb}{arguments}")]);
-                let command = generic
+                let command = generic_command
                     .clone()
                     .name(verb)
                     .about(about)

@@ -116,12 +116,16 @@ pub(crate) fn yaml(value: &Value) -> Result<String> {
 /// Copies `value`, and puts `marker` around each string or key that YAML 1.1 would misread. The caller replaces the
 /// markers with quotes after serializing.
 fn mark_ambiguous(value: &Value, marker: &str) -> Value {
-    let mark = |text: &str| match text {
-        _ if is_ambiguous(text) => format!("{marker}{text}{marker}"),
-        // YAML escapes work only in double quotes. Append a NUL, which makes the library use them, and is removed
-        // later.
-        _ if text.contains(|c: char| !c.is_ascii() && is_control(c)) => format!("{text}\0{marker}"),
-        _ => text.to_owned(),
+    let mark = |text: &str| {
+        if is_ambiguous(text) {
+            format!("{marker}{text}{marker}")
+        } else if text.contains(|c: char| !c.is_ascii() && is_control(c)) {
+            // YAML escapes work only in double quotes. Append a NUL, which makes the library use them, and is removed
+            // later.
+            format!("{text}\0{marker}")
+        } else {
+            text.to_owned()
+        }
     };
     match value {
         Value::String(text) => Value::String(mark(text)),

@@ -131,14 +131,14 @@ impl Failover {
 
         // Order the hubs so that the current one comes first. `index` is the hub to try now.
         let mut urls = self.known().all();
-        let first = self.current();
-        let start = urls.iter().position(|url| *url == first).unwrap_or(0);
-        urls.rotate_left(start);
-        let began = Instant::now();
+        let current_url = self.current();
+        let current_index = urls.iter().position(|url| *url == current_url).unwrap_or(0);
+        urls.rotate_left(current_index);
+        let started_at = Instant::now();
         let mut index = 0;
-        // `remaining` queues the hubs to try next. The first address is queued again, since it may be a load balancer
+        // `retry_queue` holds the hubs to try next. The first address is queued again, since it may be a load balancer
         // that picks another hub next time.
-        let mut remaining: VecDeque<usize> = (1..urls.len()).chain([0]).collect();
+        let mut retry_queue: VecDeque<usize> = (1..urls.len()).chain([0]).collect();
         let mut uses_long_timeout = self.state().is_slow;
         loop {
             let url = &urls[index];
@@ -169,15 +169,15 @@ impl Failover {
             };
 
             // Queue an address that did not answer at all for another attempt. Then move on, if there is time left.
-            if is_silent && !remaining.contains(&index) {
-                remaining.push_back(index);
+            if is_silent && !retry_queue.contains(&index) {
+                retry_queue.push_back(index);
                 pause.await;
             }
-            match remaining.pop_front() {
-                Some(next) if began.elapsed() < LAST_ATTEMPT => index = next,
+            match retry_queue.pop_front() {
+                Some(next) if started_at.elapsed() < LAST_ATTEMPT => index = next,
                 _ => return Err(Unreachable::All { urls, source }.into()),
             }
-            uses_long_timeout = began.elapsed() > SLOW_AFTER;
+            uses_long_timeout = started_at.elapsed() > SLOW_AFTER;
             if uses_long_timeout && self.state().reported.insert(urls[index].clone()) {
                 eprintln!("warning: the hub at {} does not answer; still trying", urls[index]);
             }

@@ -33,25 +33,26 @@ impl KnownHubs {
     /// file.
     pub(crate) fn of(file: &Kubeconfig) -> Self {
         let context = file.contexts.iter().find(|context| Some(&context.name) == file.current_context.as_ref());
-        let name = context.and_then(|context| Some(&context.context.as_ref()?.cluster));
-        let cluster = file.clusters.iter().find(|cluster| Some(&cluster.name) == name);
+        let cluster_name = context.and_then(|context| Some(&context.context.as_ref()?.cluster));
+        let cluster = file.clusters.iter().find(|cluster| Some(&cluster.name) == cluster_name);
         let Some(cluster) = cluster.and_then(|cluster| cluster.cluster.as_ref()) else { return Self::default() };
         let mut hubs = Self::only(cluster.server.as_deref().unwrap_or_default());
-        if let Some(ours) = cluster.extensions.iter().flatten().find(|extension| extension.name == EXTENSION) {
-            hubs.listed = serde_json::from_value(ours.extension["servers"].clone()).unwrap_or_default();
+        if let Some(hubs_extension) = cluster.extensions.iter().flatten().find(|extension| extension.name == EXTENSION)
+        {
+            hubs.listed = serde_json::from_value(hubs_extension.extension["servers"].clone()).unwrap_or_default();
         }
 
         // Cache addresses only if the kubeconfig has the fleet's CA. Without it, nothing would prove that another
         // address belongs to the same fleet.
         let authority = cluster.certificate_authority_data.as_ref().or(cluster.certificate_authority.as_ref());
-        let path_from_env = |name| std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
-        let folder = path_from_env("XDG_CACHE_HOME").or_else(|| Some(path_from_env("HOME")?.join(".cache")));
+        let path_from_env = |variable| std::env::var_os(variable).filter(|value| !value.is_empty()).map(PathBuf::from);
+        let cache_folder = path_from_env("XDG_CACHE_HOME").or_else(|| Some(path_from_env("HOME")?.join(".cache")));
         // Each fleet has its own cache file, named after a hash of its server and its CA.
-        hubs.cache = folder.zip(authority).map(|(folder, authority)| {
-            folder.join("fluvial/hubs").join(hex::encode(Sha256::digest(format!("{}\n{authority}", hubs.server))))
+        hubs.cache = cache_folder.zip(authority).map(|(cache_folder, authority)| {
+            cache_folder.join("fluvial/hubs").join(hex::encode(Sha256::digest(format!("{}\n{authority}", hubs.server))))
         });
-        let cached = hubs.cache.as_ref().and_then(|file| std::fs::read_to_string(file).ok());
-        hubs.learned = cached.unwrap_or_default().lines().map(str::to_owned).collect();
+        let cached_urls = hubs.cache.as_ref().and_then(|file| std::fs::read_to_string(file).ok());
+        hubs.learned = cached_urls.unwrap_or_default().lines().map(str::to_owned).collect();
         hubs
     }
 

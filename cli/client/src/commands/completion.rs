@@ -95,7 +95,7 @@ fn expected_next<'a>(mut command: &'a clap::Command, words: &'a [String]) -> Opt
     let mut subcommands = Vec::new();
     let mut positionals = Vec::new();
     // The option that is still waiting for its value.
-    let mut option: Option<&clap::Arg> = None;
+    let mut pending_option: Option<&clap::Arg> = None;
     // Follow the words through the subcommands, options and positional arguments.
     for word in words {
         // `value` is set if this word supplies an option's value, either after `=` or as the word after the option.
@@ -103,13 +103,13 @@ fn expected_next<'a>(mut command: &'a clap::Command, words: &'a [String]) -> Opt
             // Bash makes `=` a word of its own.
             Some(("", "")) => continue,
             Some((flag, value)) if flag.starts_with("--") => (flag, Some(value)),
-            _ => (word.as_str(), option.map(|_| word.as_str())),
+            _ => (word.as_str(), pending_option.map(|_| word.as_str())),
         };
-        if option.is_none() && word.starts_with('-') {
+        if pending_option.is_none() && word.starts_with('-') {
             // After an unknown option, nothing can be completed.
-            let named = command.get_arguments().find(|argument| is_flag_of(argument, word))?;
-            option = named.get_action().takes_values().then_some(named);
-        } else if option.is_none() {
+            let typed_option = command.get_arguments().find(|argument| is_flag_of(argument, word))?;
+            pending_option = typed_option.get_action().takes_values().then_some(typed_option);
+        } else if pending_option.is_none() {
             match command.find_subcommand(word) {
                 Some(subcommand) => {
                     command = subcommand;
@@ -119,9 +119,9 @@ fn expected_next<'a>(mut command: &'a clap::Command, words: &'a [String]) -> Opt
             }
         }
         if value.is_some()
-            && let Some(completed) = option.take()
+            && let Some(completed_option) = pending_option.take()
         {
-            match completed.get_id().as_str() {
+            match completed_option.get_id().as_str() {
                 "namespace" => expected.namespace = value,
                 "kubeconfig" => expected.kubeconfig = value.map(PathBuf::from),
                 _ => {}
@@ -131,7 +131,7 @@ fn expected_next<'a>(mut command: &'a clap::Command, words: &'a [String]) -> Opt
 
     // The next word is the value of a waiting option, or else the next positional argument. That argument's id and the
     // subcommand determine the kind.
-    let argument = option.or_else(|| command.get_positionals().nth(positionals.len()))?;
+    let argument = pending_option.or_else(|| command.get_positionals().nth(positionals.len()))?;
     expected.noun = match (argument.get_id().as_str(), subcommands.as_slice()) {
         (id @ ("cluster" | "clusters" | "dataset" | "datasets" | "kind" | "namespace" | "repository" | "users"), _) => {
             id
@@ -140,7 +140,7 @@ fn expected_next<'a>(mut command: &'a clap::Command, words: &'a [String]) -> Opt
         ("id", ["hub", "remove"]) => "hub",
         ("what", ["unmount"]) => "mounts",
         ("place", ["dataset", _]) => "dataset",
-        _ if option.is_some() || subcommands.contains(&"create") => return None,
+        _ if pending_option.is_some() || subcommands.contains(&"create") => return None,
         // In `get KIND NAME` the kind is the first positional argument, and in `NOUN VERB NAME` it is the noun.
         ("name", [_]) => positionals.first().copied()?,
         ("name", [noun, _]) if *noun == "op" || nouns::resource(noun).is_some() => noun,

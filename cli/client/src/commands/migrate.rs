@@ -306,15 +306,15 @@ pub(super) async fn report(client: &Client, created: &Created, start: &operation
     let Created { request, name, stored, path } = created;
     let namespace = request.metadata.namespace.as_str();
     if request.spec.common.dry_run {
-        let shown = async {
-            let within = start.timeout.unwrap_or(DRY_RUN_TIMEOUT);
-            let planned = follow(client, namespace, name, within, &mut Progress::silent()).await?;
-            plan::show(client, plan::Origin::Stored(namespace), name, request, &planned, start.output).await
+        let show_plan = async {
+            let timeout = start.timeout.unwrap_or(DRY_RUN_TIMEOUT);
+            let planned_status = follow(client, namespace, name, timeout, &mut Progress::silent()).await?;
+            plan::show(client, plan::Origin::Stored(namespace), name, request, &planned_status, start.output).await
         };
-        let shown = Box::pin(shown).await;
+        let plan_result = Box::pin(show_plan).await;
         // A failed deletion is ignored, because the hub also deletes a finished dry run when its TTL has passed.
         let _ = client::write(client, Method::DELETE, path, None).await;
-        return shown;
+        return plan_result;
     }
     let timeout = start.timeout.or(request.spec.copy.restore_archived.map(|_| RESTORE_TIMEOUT));
     let start = &operation::StartArgs { timeout, ..start.clone() };
@@ -333,8 +333,8 @@ pub(super) async fn report(client: &Client, created: &Created, start: &operation
         }
     }
     if request.spec.relocate_tables && start.wait && start.output == output::Form::Table {
-        let ended = objects::decode::<DataMigrate>(&client::get(client, path, client::JSON).await?)?;
-        output::say(&plan::tables(&ended.status.unwrap_or_default()))?;
+        let finished_operation = objects::decode::<DataMigrate>(&client::get(client, path, client::JSON).await?)?;
+        output::say(&plan::tables(&finished_operation.status.unwrap_or_default()))?;
     }
     outcome
 }

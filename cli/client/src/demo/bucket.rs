@@ -180,19 +180,20 @@ impl S3 for Bucket {
             return Err(s3_error!(NotImplemented));
         }
         let prefix = input.prefix.clone().unwrap_or_default();
-        let after = input.continuation_token.clone().or_else(|| input.start_after.clone());
-        let max = usize::try_from(input.max_keys.unwrap_or(PAGE).clamp(0, PAGE)).unwrap_or_default();
+        let after_key = input.continuation_token.clone().or_else(|| input.start_after.clone());
+        let page_size = usize::try_from(input.max_keys.unwrap_or(PAGE).clamp(0, PAGE)).unwrap_or_default();
         let is_url_encoded = input.encoding_type.as_ref().is_some_and(|kind| kind.as_str() == EncodingType::URL);
         let index = self.index();
-        let from = match &after {
-            Some(after) if *after >= prefix => Bound::Excluded(after.clone()),
+        let lower_bound = match &after_key {
+            Some(after_key) if *after_key >= prefix => Bound::Excluded(after_key.clone()),
             _ => Bound::Included(prefix.clone()),
         };
-        let mut found = index.objects.range((from, Bound::Unbounded)).take_while(|(key, _)| key.starts_with(&prefix));
-        let mut last = None;
+        let mut matching_objects =
+            index.objects.range((lower_bound, Bound::Unbounded)).take_while(|(key, _)| key.starts_with(&prefix));
+        let mut last_key = None;
         let mut contents = Vec::new();
-        for (key, object) in found.by_ref().take(max) {
-            last = Some(key.clone());
+        for (key, object) in matching_objects.by_ref().take(page_size) {
+            last_key = Some(key.clone());
             contents.push(s3s::dto::Object {
                 key: Some(if is_url_encoded { url_encoded(key) } else { key.clone() }),
                 size: signed_length(object.content.length),
@@ -201,13 +202,13 @@ impl S3 for Bucket {
                 ..Default::default()
             });
         }
-        let more = max > 0 && found.next().is_some();
+        let is_truncated = page_size > 0 && matching_objects.next().is_some();
         Ok(S3Response::new(ListObjectsV2Output {
             key_count: i32::try_from(contents.len()).ok(),
             max_keys: input.max_keys,
-            is_truncated: Some(more),
+            is_truncated: Some(is_truncated),
             contents: (!contents.is_empty()).then_some(contents),
-            next_continuation_token: if more { last } else { None },
+            next_continuation_token: if is_truncated { last_key } else { None },
             continuation_token: input.continuation_token,
             encoding_type: input.encoding_type,
             start_after: input.start_after,
@@ -232,8 +233,8 @@ impl S3 for Bucket {
         let input = req.input;
         let object = self.object(&input.bucket, &input.key)?;
         let etag = ETag::Strong(object.content.etag);
-        if let Some(ETagCondition::ETag(wanted)) = &input.if_match
-            && !etag.strong_cmp(wanted)
+        if let Some(ETagCondition::ETag(expected_etag)) = &input.if_match
+            && !etag.strong_cmp(expected_etag)
         {
             return Err(s3_error!(PreconditionFailed));
         }
@@ -241,12 +242,12 @@ impl S3 for Bucket {
         let range = input.range.map_or(Ok(0..size), |range| range.check(size))?;
         let mut file = File::open(&object.content.file).await.map_err(internal)?;
         file.seek(std::io::SeekFrom::Start(range.start)).await.map_err(internal)?;
-        let bytes = range.end.saturating_sub(range.start);
-        let last = range.end.saturating_sub(1);
+        let range_length = range.end.saturating_sub(range.start);
+        let last_byte = range.end.saturating_sub(1);
         Ok(S3Response::new(GetObjectOutput {
-            body: Some(StreamingBlob::wrap(ReaderStream::with_capacity(file.take(bytes), CHUNK))),
-            content_length: signed_length(bytes),
-            content_range: input.range.map(|_| format!("bytes {}-{last}/{size}", range.start)),
+            body: Some(StreamingBlob::wrap(ReaderStream::with_capacity(file.take(range_length), CHUNK))),
+            content_length: signed_length(range_length),
+            content_range: input.range.map(|_| format!("bytes {}-{last_byte}/{size}", range.start)),
             e_tag: Some(etag),
             last_modified: Some(Timestamp::from(object.modified)),
             metadata: object.metadata,
@@ -336,20 +337,20 @@ impl S3 for Bucket {
         let parts = {
             let index = self.index();
             let upload = index.uploads.get(&input.upload_id).ok_or_else(|| s3_error!(NoSuchUpload))?;
-            let wanted = input.multipart_upload.and_then(|upload| upload.parts).unwrap_or_default();
-            let part = |wanted: &s3s::dto::CompletedPart| {
-                let content = upload.parts.get(&wanted.part_number?)?;
-                (wanted.e_tag.as_ref()?.value() == content.etag).then(|| content.clone())
+            let listed_parts = input.multipart_upload.and_then(|upload| upload.parts).unwrap_or_default();
+            let content_of = |part: &s3s::dto::CompletedPart| {
+                let content = upload.parts.get(&part.part_number?)?;
+                (part.e_tag.as_ref()?.value() == content.etag).then(|| content.clone())
             };
-            let found: Option<Vec<Content>> = wanted.iter().map(part).collect();
-            found.filter(|found| !found.is_empty()).ok_or_else(|| s3_error!(InvalidPart))?
+            let contents: Option<Vec<Content>> = listed_parts.iter().map(content_of).collect();
+            contents.filter(|contents| !contents.is_empty()).ok_or_else(|| s3_error!(InvalidPart))?
         };
-        let (mut whole, mut content) = self.new_file().await?;
+        let (mut object_file, mut content) = self.new_file().await?;
         for part in &parts {
             let mut file = File::open(&part.file).await.map_err(internal)?;
-            content.length += tokio::io::copy(&mut file, &mut whole).await.map_err(internal)?;
+            content.length += tokio::io::copy(&mut file, &mut object_file).await.map_err(internal)?;
         }
-        whole.flush().await.map_err(internal)?;
+        object_file.flush().await.map_err(internal)?;
         let upload = self.index().uploads.remove(&input.upload_id).ok_or_else(|| s3_error!(NoSuchUpload))?;
         let etag = self.publish(upload.key, content, upload.metadata).await?;
         for part in upload.parts.values() {

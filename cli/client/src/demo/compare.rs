@@ -16,41 +16,43 @@ pub(super) struct Same {
     pub bytes: u64,
 }
 
-/// Checks that `one` and `other` contain the same files with the same contents.
+/// Checks that `source` and `target` contain the same files with the same contents.
 ///
-/// Ignored are symbolic links in `one` and the files that represent them in `other`, empty directories, and names that
-/// are not UTF-8.
+/// Ignored are symbolic links in `source` and the files that represent them in `target`, empty directories, and names
+/// that are not UTF-8.
 ///
 /// # Errors
 /// At the first difference, with the path.
-pub(super) fn folders(one: &Path, other: &Path) -> Result<Same> {
-    let ours = files(one)?;
-    let theirs = files(other)?;
-    let missing = ours.iter().find(|path| theirs.binary_search(path).is_err());
+pub(super) fn folders(source: &Path, target: &Path) -> Result<Same> {
+    let source_files = files(source)?;
+    let target_files = files(target)?;
+    let missing = source_files.iter().find(|path| target_files.binary_search(path).is_err());
     if let Some(path) = missing {
         bail!("{} did not arrive", path.display());
     }
-    if let Some(path) = theirs.iter().find(|path| ours.binary_search(path).is_err() && !one.join(path).is_symlink()) {
+    if let Some(path) =
+        target_files.iter().find(|path| source_files.binary_search(path).is_err() && !source.join(path).is_symlink())
+    {
         bail!("{} is in the target but not in the source", path.display());
     }
-    let mut same = Same::default();
-    for path in &ours {
-        same.bytes += compare_files(&one.join(path), &other.join(path))?;
-        same.files += 1;
+    let mut totals = Same::default();
+    for path in &source_files {
+        totals.bytes += compare_files(&source.join(path), &target.join(path))?;
+        totals.files += 1;
     }
-    Ok(same)
+    Ok(totals)
 }
 
 /// The sorted, relative paths of all regular files below `root`. Paths that are not UTF-8 are skipped.
 fn files(root: &Path) -> Result<Vec<PathBuf>> {
-    let mut found = Vec::new();
+    let mut paths = Vec::new();
     let mut folders = vec![PathBuf::new()];
     while let Some(folder) = folders.pop() {
-        let at = root.join(&folder);
-        let shown = || format!("listing {}", at.display());
-        for entry in std::fs::read_dir(&at).with_context(shown)? {
-            let entry = entry.with_context(shown)?;
-            let kind = entry.file_type().with_context(shown)?;
+        let absolute_folder = root.join(&folder);
+        let listing_context = || format!("listing {}", absolute_folder.display());
+        for entry in std::fs::read_dir(&absolute_folder).with_context(listing_context)? {
+            let entry = entry.with_context(listing_context)?;
+            let kind = entry.file_type().with_context(listing_context)?;
             let path = folder.join(entry.file_name());
             if path.to_str().is_none() {
                 continue;
@@ -58,33 +60,39 @@ fn files(root: &Path) -> Result<Vec<PathBuf>> {
             if kind.is_dir() {
                 folders.push(path);
             } else if kind.is_file() {
-                found.push(path);
+                paths.push(path);
             }
         }
     }
-    found.sort();
-    Ok(found)
+    paths.sort();
+    Ok(paths)
 }
 
 /// Checks that two files are equal, and returns their size.
-fn compare_files(one: &Path, other: &Path) -> Result<u64> {
+fn compare_files(left_path: &Path, right_path: &Path) -> Result<u64> {
     let open = |path: &Path| File::open(path).with_context(|| format!("opening {}", path.display()));
-    let mut left = BufReader::with_capacity(CHUNK, open(one)?);
-    let mut right = open(other)?;
+    let mut left = BufReader::with_capacity(CHUNK, open(left_path)?);
+    let mut right = open(right_path)?;
     let mut left_chunk = vec![0; CHUNK];
     let mut right_chunk = vec![0; CHUNK];
     let mut length = 0;
     loop {
-        let read = left.read(&mut left_chunk).with_context(|| format!("reading {}", one.display()))?;
-        if read == 0 {
-            let more = right.read(&mut right_chunk).with_context(|| format!("reading {}", other.display()))?;
-            ensure!(more == 0, "{} is longer than {}", other.display(), one.display());
+        let bytes_read = left.read(&mut left_chunk).with_context(|| format!("reading {}", left_path.display()))?;
+        if bytes_read == 0 {
+            let extra_bytes =
+                right.read(&mut right_chunk).with_context(|| format!("reading {}", right_path.display()))?;
+            ensure!(extra_bytes == 0, "{} is longer than {}", right_path.display(), left_path.display());
             return Ok(length);
         }
-        let filled = right_chunk.get_mut(..read).context("a read is never longer than its buffer")?;
-        right.read_exact(filled).with_context(|| format!("reading {}", other.display()))?;
-        ensure!(left_chunk.get(..read) == Some(&*filled), "{} and {} differ", one.display(), other.display());
-        length += read as u64;
+        let right_bytes = right_chunk.get_mut(..bytes_read).context("a read is never longer than its buffer")?;
+        right.read_exact(right_bytes).with_context(|| format!("reading {}", right_path.display()))?;
+        ensure!(
+            left_chunk.get(..bytes_read) == Some(&*right_bytes),
+            "{} and {} differ",
+            left_path.display(),
+            right_path.display()
+        );
+        length += bytes_read as u64;
     }
 }
 

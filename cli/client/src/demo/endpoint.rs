@@ -42,13 +42,13 @@ impl Endpoint {
         let address = listener.local_addr().context("finding a port for the S3 endpoint")?;
         let stop = CancellationToken::new();
         let mut serving = JoinSet::new();
-        let ended = stop.clone();
+        let server_stop = stop.clone();
         // Accept connections until the endpoint is stopped, and serve each in a task of its own.
         serving.spawn(async move {
             let mut connections = JoinSet::new();
             loop {
                 tokio::select! {
-                    () = ended.cancelled() => break,
+                    () = server_stop.cancelled() => break,
                     accepted = listener.accept() => match accepted {
                         Ok((socket, _)) => {
                             let service = service.clone();

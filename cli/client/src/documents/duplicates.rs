@@ -21,16 +21,18 @@ pub(super) struct Duplicate {
 /// Finds the first repeated key of each document. Stops where the text is no longer valid YAML, as in a stream of JSON
 /// objects.
 pub(super) fn find(text: &str) -> Vec<Duplicate> {
-    let mut all = Vec::new();
+    let mut duplicates = Vec::new();
     for document in serde_yaml_ng::Deserializer::from_str(text) {
-        let found = Cell::new(None);
+        let repeated_key = Cell::new(None);
         // The parser reveals its position only in errors, so the visitor fails on purpose at a repeated key.
-        let Err(error) = (Walk { found: &found, is_top: true }).deserialize(document) else { continue };
+        let Err(error) = (Walk { found: &repeated_key, is_top: true }).deserialize(document) else { continue };
         // An error without a recorded key is a real syntax error, which ends the search.
-        let Some((RepeatedKey { key, begins_object }, position)) = found.take().zip(error.location()) else { break };
-        all.push(Duplicate { key, line: position.line(), begins_object });
+        let Some((RepeatedKey { key, begins_object }, position)) = repeated_key.take().zip(error.location()) else {
+            break;
+        };
+        duplicates.push(Duplicate { key, line: position.line(), begins_object });
     }
-    all
+    duplicates
 }
 
 /// A [`Duplicate`] whose line is not known yet.

@@ -32,9 +32,10 @@ pub fn brief(root: Command, words: &[OsString]) -> Option<StyledStr> {
     shorten(command, screen_lines(), is_root)
 }
 
-/// Shortens the help of `command` to `lines` by hiding its last options or subcommands. `None` if the full help fits.
-fn shorten(command: &Command, lines: usize, is_root: bool) -> Option<StyledStr> {
-    let fits = |help: &StyledStr| help.to_string().lines().count() <= lines;
+/// Shortens the help of `command` to `max_lines` by hiding its last options or subcommands. `None` if the full help
+/// fits.
+fn shorten(command: &Command, max_lines: usize, is_root: bool) -> Option<StyledStr> {
+    let fits = |help: &StyledStr| help.to_string().lines().count() <= max_lines;
     if fits(&command.clone().render_help()) {
         return None;
     }
@@ -42,38 +43,42 @@ fn shorten(command: &Command, lines: usize, is_root: bool) -> Option<StyledStr> 
         return Some(command.clone().help_template(overview(command)).render_help());
     }
     let name = command.get_bin_name().unwrap_or(command.get_name());
-    let example = command.get_after_help().map(|all| first_example(&all.ansi().to_string())).unwrap_or_default();
+    let example =
+        command.get_after_help().map(|examples| first_example(&examples.ansi().to_string())).unwrap_or_default();
     let ending = format!("{example}\n\n`{name} --help` shows everything.");
     if command.has_subcommands() {
         let count = command.get_subcommands().count();
-        return (1..=count).rev().map(|shown| with_first_subcommands(command, shown, &ending)).find(fits);
+        return (1..=count).rev().map(|shown_count| with_first_subcommands(command, shown_count, &ending)).find(fits);
     }
     let is_optional = |option: &&Arg| !option.is_positional() && !option.is_required_set() && !option.is_hide_set();
     let mut options: Vec<&Arg> = command.get_arguments().filter(is_optional).collect();
     options.sort_by_key(|option| (option.get_help_heading().is_some(), option.get_display_order()));
     // Hide one more option each time, until the help fits. If it never does, the shortest form is returned.
     let mut help = None;
-    for shown in (0..=options.len()).rev() {
-        let is_hidden = |option: &Arg| options[shown..].iter().any(|hidden| hidden.get_id() == option.get_id());
-        let mut shorter = command
+    for shown_count in (0..=options.len()).rev() {
+        let is_hidden = |option: &Arg| options[shown_count..].iter().any(|hidden| hidden.get_id() == option.get_id());
+        let mut shortened_command = command
             .clone()
             .after_help(ending.clone())
             .mut_args(|option| if is_hidden(&option) { option.hide(true) } else { first_sentence(option) });
-        if fits(help.insert(shorter.render_help())) {
+        if fits(help.insert(shortened_command.render_help())) {
             break;
         }
     }
     help
 }
 
-/// The help that describes the first `shown` subcommands, and only names the others.
-fn with_first_subcommands(command: &Command, shown: usize, ending: &str) -> StyledStr {
-    let names = command.get_subcommands().filter(|below| !below.is_hide_set()).map(Command::get_name);
-    let others: Vec<&str> = names.filter(|name| *name != "help").skip(shown).collect();
-    let more = if others.is_empty() { String::new() } else { format!("More: {}\n\n", others.join(" ")) };
-    let is_hidden = |below: &Command| below.get_name() == "help" || others.contains(&below.get_name());
-    let shorten = |below: Command| if is_hidden(&below) { below.hide(true) } else { about_in_one_sentence(below) };
-    command.clone().mut_subcommands(shorten).after_help(more + ending).render_help()
+/// The help that describes the first `shown_count` subcommands, and only names the others.
+fn with_first_subcommands(command: &Command, shown_count: usize, ending: &str) -> StyledStr {
+    let names = command.get_subcommands().filter(|subcommand| !subcommand.is_hide_set()).map(Command::get_name);
+    let other_names: Vec<&str> = names.filter(|name| *name != "help").skip(shown_count).collect();
+    let more_line = if other_names.is_empty() { String::new() } else { format!("More: {}\n\n", other_names.join(" ")) };
+    let is_hidden =
+        |subcommand: &Command| subcommand.get_name() == "help" || other_names.contains(&subcommand.get_name());
+    let shorten = |subcommand: Command| {
+        if is_hidden(&subcommand) { subcommand.hide(true) } else { about_in_one_sentence(subcommand) }
+    };
+    command.clone().mut_subcommands(shorten).after_help(more_line + ending).render_help()
 }
 
 /// Cuts an Examples section down to its heading and its first example, including the lines that continue it after a

@@ -23,12 +23,11 @@ pub(super) fn tips(root: &Command, words: &[&str]) -> Vec<String> {
     let Some(verb) = VERBS.iter().find(|verb| list_contains(verb.names, name)) else { return Vec::new() };
     let has_location =
         arguments.iter().any(|word| is_location(word)) || arguments.first().is_some_and(|word| is_folder(word));
-    // Whether the user typed one of Fluvial's own commands, rather than one of another tool.
-    let is_own = prefix.is_empty() && root.find_subcommand(name).is_some();
+    let is_fluvial_command = prefix.is_empty() && root.find_subcommand(name).is_some();
     // Some commands take the names of datasets, so a colon or a slash in their arguments need not mean a location.
-    let takes_names = prefix.contains(&"dataset") || is_own && !verb.command.starts_with(name);
-    let is_explicit = |word: &&str| word.contains("://") || *name != "cp" && word.starts_with(['.', '/']);
-    if takes_names && !arguments.first().is_some_and(is_explicit) {
+    let takes_dataset_names = prefix.contains(&"dataset") || is_fluvial_command && !verb.command.starts_with(name);
+    let is_explicit_location = |word: &&str| word.contains("://") || *name != "cp" && word.starts_with(['.', '/']);
+    if takes_dataset_names && !arguments.first().is_some_and(is_explicit_location) {
         return Vec::new();
     }
     let mut proposal: Vec<String> = verb.command.split_whitespace().map(str::to_owned).collect();
@@ -39,12 +38,13 @@ pub(super) fn tips(root: &Command, words: &[&str]) -> Vec<String> {
     };
 
     // Translate the arguments. An option without a counterpart is an obstacle: then no command is proposed.
-    let is_same_command = is_own && command.get_name() == *name;
+    let is_same_command = is_fluvial_command && command.get_name() == *name;
     let mut guess = Guess::read(command, arguments, is_same_command);
     let is_sync = command.get_name() == "sync";
     // A sync needs a source and a target; the other commands need one operand.
-    let is_complete = guess.operands.len() + guess.targets.len() > usize::from(is_sync) && !guess.operands.is_empty();
-    if !has_location && (is_own || !is_complete) {
+    let has_enough_operands =
+        guess.operands.len() + guess.targets.len() > usize::from(is_sync) && !guess.operands.is_empty();
+    if !has_location && (is_fluvial_command || !has_enough_operands) {
         return Vec::new();
     }
     let has_option = |name: &str| guess.options.iter().any(|option| option.starts_with(name));
@@ -68,7 +68,7 @@ pub(super) fn tips(root: &Command, words: &[&str]) -> Vec<String> {
     }
     let needs_translation = !is_same_command || guess.is_translated || lacks_to || has_remote;
     // Leave the error to the parser if the line cannot be translated, or if translating it would change nothing.
-    if guess.has_unknown || !is_complete || !needs_translation {
+    if guess.has_unknown || !has_enough_operands || !needs_translation {
         return Vec::new();
     }
 
@@ -77,12 +77,13 @@ pub(super) fn tips(root: &Command, words: &[&str]) -> Vec<String> {
         guess.targets.extend(guess.operands.pop());
     }
     // `aws s3 sync` and rsync delete only on request, while `fluvial sync` deletes by default.
-    if (*name == "rsync" || *name == "sync" && prefix.contains(&"s3")) && !arguments.contains(&"--delete") {
+    let deletes_only_on_request = *name == "rsync" || (*name == "sync" && prefix.contains(&"s3"));
+    if deletes_only_on_request && !arguments.contains(&"--delete") {
         proposal.push("--no-delete".to_owned());
     }
     // The options that the verb implies go after the operands, unless the user gave them too.
-    let mut implied = proposal.split_off(1);
-    implied.retain(|option| !guess.options.contains(option));
+    let mut implied_options = proposal.split_off(1);
+    implied_options.retain(|option| !guess.options.contains(option));
     let may_be_name = |operand: &str| is_same_command && !is_folder(operand);
     proposal.extend(guess.operands.iter().map(|operand| operand_for_fluvial(operand, may_be_name(operand))));
     // A target that was given as a second operand is a folder, even if it does not exist yet.
@@ -92,7 +93,7 @@ pub(super) fn tips(root: &Command, words: &[&str]) -> Vec<String> {
             .iter()
             .flat_map(|target| ["--to".to_owned(), operand_for_fluvial(target, may_be_name(target) && !lacks_to)]),
     );
-    proposal.extend(implied.into_iter().chain(guess.options));
+    proposal.extend(implied_options.into_iter().chain(guess.options));
 
     // The proposal is the first tip, and remarks on it follow.
     let mut tips = vec![format!("try 'fluvial {}'", proposal.join(" "))];
@@ -135,28 +136,30 @@ impl<'a> Guess<'a> {
                 guess.operands.push(word);
                 continue;
             }
-            let (name, attached) = word.split_once('=').map_or((word, None), |(name, value)| (name, Some(value)));
+            let (name, attached_value) = word.split_once('=').map_or((word, None), |(name, value)| (name, Some(value)));
             let is_name_next = words.peek().is_some_and(|next| !next.starts_with('-') && !is_location(next));
             // Fluvial's -n takes a namespace, and that of rclone and rsync means a dry run.
             let may_be_namespace = is_same_command && is_name_next;
             let means_dry_run = name == "-n" && !may_be_namespace;
-            let own = if means_dry_run { None } else { find_option(command, name) };
-            let mut value = || attached.or_else(|| words.next_if(|next| !next.starts_with("--"))).unwrap_or("VALUE");
-            let find = |table: &[(&str, Meaning)]| {
+            let fluvial_option = if means_dry_run { None } else { find_option(command, name) };
+            let mut take_value =
+                || attached_value.or_else(|| words.next_if(|next| !next.starts_with("--"))).unwrap_or("VALUE");
+            let meaning_in = |table: &[(&str, Meaning)]| {
                 table.iter().find(|(names, _)| list_contains(names, name)).map(|(_, meaning)| *meaning)
             };
-            if name == "--to" && own.is_some() {
-                guess.targets.push(value());
-            } else if name == "--kubeconfig" || own.is_some_and(takes_value) {
-                guess.options.push(format!("{name} {}", without_secret(name, value())));
-            } else if own.is_some() {
+            if name == "--to" && fluvial_option.is_some() {
+                guess.targets.push(take_value());
+            } else if name == "--kubeconfig" || fluvial_option.is_some_and(takes_value) {
+                guess.options.push(format!("{name} {}", without_secret(name, take_value())));
+            } else if fluvial_option.is_some() {
                 guess.options.push(quoted(word));
-            } else if let Some(meaning) = find(SWITCHES) {
+            } else if let Some(meaning) = meaning_in(SWITCHES) {
                 guess.translate(command, name, meaning, "");
-            } else if let Some(meaning) = find(VALUED) {
+            } else if let Some(meaning) = meaning_in(VALUED) {
                 // The AWS CLI allows `--sse` without a value, which means AES256.
-                let is_bare = name == "--sse" && attached.is_none() && !arguments.iter().any(|word| is_cipher(word));
-                guess.translate(command, name, meaning, if is_bare { "AES256" } else { value() });
+                let is_bare =
+                    name == "--sse" && attached_value.is_none() && !arguments.iter().any(|word| is_cipher(word));
+                guess.translate(command, name, meaning, if is_bare { "AES256" } else { take_value() });
             } else if is_same_command {
                 guess.has_unknown = true;
             } else {

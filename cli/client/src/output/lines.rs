@@ -180,21 +180,21 @@ pub(super) fn wrap(line: &str, width: usize) -> String {
     if line.width() <= width {
         return line.to_owned();
     }
-    let mut is_command = false;
-    let mut words = line.trim_start().split(|next| {
-        is_command ^= next == '`';
-        next == ' ' && !is_command
+    let mut is_in_backquotes = false;
+    let mut words = line.trim_start().split(|character| {
+        is_in_backquotes ^= character == '`';
+        character == ' ' && !is_in_backquotes
     });
     let margin = &line[..line.len() - line.trim_start().len()];
     let mut wrapped = format!("{margin}{}", words.next().unwrap_or_default());
-    let mut used = wrapped.width();
+    let mut used_width = wrapped.width();
     for word in words {
-        if used + 1 + word.width() > width {
+        if used_width + 1 + word.width() > width {
             wrapped.extend(["\n    ", margin, word]);
-            used = 4 + margin.len() + word.width();
+            used_width = 4 + margin.len() + word.width();
         } else {
             wrapped.extend([" ", word]);
-            used += 1 + word.width();
+            used_width += 1 + word.width();
         }
     }
     wrapped
@@ -213,22 +213,26 @@ fn by_clauses(line: &str) -> String {
 
 /// Splits a message into clauses at its semicolons, except at those inside quotes or parentheses.
 pub(crate) fn clauses(message: &str) -> Vec<&str> {
-    let mut depth = 0_usize;
-    let mut quote = None;
+    let mut parenthesis_depth = 0_usize;
+    let mut open_quote = None;
     let mut is_escaped = false;
-    let is_end = |next: char| {
-        match (quote, next) {
-            _ if std::mem::take(&mut is_escaped) => {}
+    let ends_clause = |character: char| {
+        // A character is escaped only inside quotes, where it cannot end a clause.
+        if is_escaped {
+            is_escaped = false;
+            return false;
+        }
+        match (open_quote, character) {
             (Some(_), '\\') => is_escaped = true,
-            (Some(open), _) if open == next => quote = None,
-            (None, '"' | '`') => quote = Some(next),
-            (None, '(') => depth += 1,
-            (None, ')') => depth = depth.saturating_sub(1),
+            (Some(open), _) if open == character => open_quote = None,
+            (None, '"' | '`') => open_quote = Some(character),
+            (None, '(') => parenthesis_depth += 1,
+            (None, ')') => parenthesis_depth = parenthesis_depth.saturating_sub(1),
             _ => {}
         }
-        next == ';' && depth == 0 && quote.is_none()
+        character == ';' && parenthesis_depth == 0 && open_quote.is_none()
     };
-    message.split(is_end).map(str::trim).filter(|clause| !clause.is_empty()).collect()
+    message.split(ends_clause).map(str::trim).filter(|clause| !clause.is_empty()).collect()
 }
 
 #[cfg(test)]

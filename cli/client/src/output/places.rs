@@ -17,9 +17,9 @@ pub(crate) fn remember(uri: &str, typed: &str) {
     if uri.starts_with(FOLDER) && !typed.is_empty() {
         // Put `./` before a bare name, which would otherwise look like the name of a dataset.
         let typed = if typed.contains('/') || typed.starts_with('.') { typed.to_owned() } else { format!("./{typed}") };
-        let mut all = TYPED.locked();
-        all.push((uri.to_owned(), typed));
-        all.sort_by_key(|(uri, _)| std::cmp::Reverse(uri.len()));
+        let mut spellings = TYPED.locked();
+        spellings.push((uri.to_owned(), typed));
+        spellings.sort_by_key(|(uri, _)| std::cmp::Reverse(uri.len()));
     }
 }
 

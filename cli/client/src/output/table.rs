@@ -51,18 +51,18 @@ pub(crate) fn narrow_table(headings: &[String], rows: Vec<Vec<String>>) -> Strin
     fitted(headings.to_vec(), rows, &[], limit)
 }
 
-/// Fits a table into `limit` characters: first moves a last column of explanations below its rows, then cuts the widest
-/// columns, and finally drops columns from the right.
-fn fitted(mut headings: Vec<String>, mut rows: Vec<Vec<String>>, right: &[usize], limit: usize) -> String {
+/// Fits a table into `max_width` characters: first moves a last column of explanations below its rows, then cuts the
+/// widest columns, and finally drops columns from the right.
+fn fitted(mut headings: Vec<String>, mut rows: Vec<Vec<String>>, right_aligned: &[usize], max_width: usize) -> String {
     let column_width = |index: usize| {
         let cells = rows.iter().chain([&headings]).filter_map(|row| row.get(index));
         cells.map(|cell| cell.width()).max().unwrap_or(0)
     };
     let mut widths: Vec<usize> = (0..headings.len()).map(column_width).collect();
-    let total =
+    let total_width =
         |widths: &[usize], gap: u16| widths.iter().sum::<usize>() + usize::from(gap) * widths.len().saturating_sub(1);
-    if total(&widths, GAP) <= limit {
-        return full_table(&headings, rows, right);
+    if total_width(&widths, GAP) <= max_width {
+        return full_table(&headings, rows, right_aligned);
     }
 
     // Move a last column of explanations below its rows. There is one text for each line of the table, and the one
@@ -70,19 +70,19 @@ fn fitted(mut headings: Vec<String>, mut rows: Vec<Vec<String>>, right: &[usize]
     let mut explanations = vec![String::new()];
     if headings.pop_if(|last| EXPLANATIONS.contains(&last.as_str())).is_some() {
         widths.pop();
-        explanations.extend(rows.iter_mut().map(|row| wrapped(&row.pop().unwrap_or_default(), limit)));
+        explanations.extend(rows.iter_mut().map(|row| wrapped(&row.pop().unwrap_or_default(), max_width)));
     }
 
     // Narrow the widest column by one character at a time. When none can shrink, drop the last column.
-    let mut dropped = Vec::new();
-    while total(&widths, NARROW_GAP) > limit {
+    let mut dropped_headings = Vec::new();
+    while total_width(&widths, NARROW_GAP) > max_width {
         let may_shrink =
             |index: &usize| *index > 0 && !WHOLE.contains(&headings[*index].as_str()) && widths[*index] > MIN_COLUMN;
         match (0..widths.len()).filter(may_shrink).max_by_key(|index| widths[*index]) {
             Some(widest) => widths[widest] -= 1,
             None if widths.len() > 1 => {
                 widths.pop();
-                dropped.splice(..0, headings.pop());
+                dropped_headings.splice(..0, headings.pop());
                 rows.iter_mut().for_each(|row| row.truncate(widths.len()));
             }
             None => break,
@@ -94,10 +94,10 @@ fn fitted(mut headings: Vec<String>, mut rows: Vec<Vec<String>>, right: &[usize]
         *cell = cut(cell, *width);
     }
     let mut explanations = explanations.into_iter();
-    let lines = lines(&headings, rows, right, NARROW_GAP).into_iter();
+    let lines = lines(&headings, rows, right_aligned, NARROW_GAP).into_iter();
     let mut text: String = lines.flat_map(|line| [line, explanations.next().unwrap_or_default()]).collect();
-    if !dropped.is_empty() {
-        text += &wrapped(&format!("(no room for {}: add `| cat`)", dropped.join(", ")), limit);
+    if !dropped_headings.is_empty() {
+        text += &wrapped(&format!("(no room for {}: add `| cat`)", dropped_headings.join(", ")), max_width);
     }
     text
 }

@@ -102,26 +102,26 @@ async fn issue_kubeconfig(
     let Credential { token, ttl, file, namespace } = credential;
     let namespace = in_path("namespace", namespace.as_deref().unwrap_or_else(|| client.default_namespace()))?;
     let path = credentials_path(name)?;
-    let ask = async |request: Value| -> Result<Value> {
+    let request_credential = async |request: Value| -> Result<Value> {
         let answer = client::post(client, &path, &request).await?;
         serde_json::from_str(&answer).context("reading the hub's response")
     };
     let (user, answer) = if token {
-        let answer = ask(json!({ "token": true, "ttlSeconds": ttl })).await?;
+        let answer = request_credential(json!({ "token": true, "ttlSeconds": ttl })).await?;
         (json!({ "token": required_text(&answer, "token")? }), answer)
     } else {
         let key = KeyPair::generate().context("making a key")?;
         let csr = key.csr().context("requesting a certificate")?;
-        let answer = ask(json!({ "csr": csr, "ttlSeconds": ttl })).await?;
+        let answer = request_credential(json!({ "csr": csr, "ttlSeconds": ttl })).await?;
         (kubeconfig::by_certificate(required_text(&answer, "certificate")?, &key), answer)
     };
     // Use the current CAs from the response; the caller's kubeconfig may have an old one.
     let server = hub(caller_kubeconfig)?.server;
     let ca = required_text(&answer, "ca")?.as_bytes();
     let yaml = kubeconfig::render(&server, ca, name, &user, namespace).context("writing the kubeconfig")?;
-    let own = fluvial_kube::read_kubeconfig(caller_kubeconfig)
+    let caller_config = fluvial_kube::read_kubeconfig(caller_kubeconfig)
         .with_context(|| format!("reading {}", caller_kubeconfig.display()))?;
-    let yaml = client::KnownHubs::of(&own).listed_in(&yaml)?;
+    let yaml = client::KnownHubs::of(&caller_config).listed_in(&yaml)?;
     match file {
         Some(file) => {
             client::write_private(&file, &yaml)?;

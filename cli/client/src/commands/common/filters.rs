@@ -62,30 +62,30 @@ impl FromArgMatches for FilterArgs {
     /// Collects the patterns of all flags and pattern files in command-line order, and translates them into one filter.
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
         let invalid = |why: String| clap::Error::raw(ErrorKind::ValueValidation, format!("{why}\n"));
-        let given = FilterFlags::from_arg_matches(matches)?;
+        let parsed_flags = FilterFlags::from_arg_matches(matches)?;
         let positions = |id: &str| matches.indices_of(id).into_iter().flatten();
         let mut flags: Vec<(usize, Flag)> = Vec::new();
-        flags.extend(positions("exclude").zip(given.exclude.into_iter().map(Flag::Exclude)));
-        flags.extend(positions("include").zip(given.include.into_iter().map(Flag::Include)));
+        flags.extend(positions("exclude").zip(parsed_flags.exclude.into_iter().map(Flag::Exclude)));
+        flags.extend(positions("include").zip(parsed_flags.include.into_iter().map(Flag::Include)));
         // The patterns in a file count as if they stood at the position of the flag that names the file.
         for (id, files, is_include) in
-            [("exclude_from", given.exclude_from, false), ("include_from", given.include_from, true)]
+            [("exclude_from", parsed_flags.exclude_from, false), ("include_from", parsed_flags.include_from, true)]
         {
             for (position, file) in positions(id).zip(files) {
                 let text = read_file_or_stdin(&file)
                     .map_err(|error| invalid(format!("cannot read {}: {error}", file.display())))?;
-                let listed: Vec<Flag> = text.lines().filter_map(|line| flag_of(line, is_include)).collect();
-                if is_include && listed.is_empty() {
+                let file_flags: Vec<Flag> = text.lines().filter_map(|line| flag_of(line, is_include)).collect();
+                if is_include && file_flags.is_empty() {
                     // Refuse an empty include file: a filter without patterns would select every file, and not none.
                     return Err(invalid(format!("{} has no pattern, so it selects nothing", file.display())));
                 }
-                flags.extend(listed.into_iter().map(|flag| (position, flag)));
+                flags.extend(file_flags.into_iter().map(|flag| (position, flag)));
             }
         }
         flags.sort_by_key(|(position, _)| *position);
         let flags: Vec<Flag> = flags.into_iter().map(|(_, flag)| flag).collect();
         let mut translation = filter_flags::translate(&flags).map_err(invalid)?;
-        translation.filter.follow_links = given.follow_links;
+        translation.filter.follow_links = parsed_flags.follow_links;
         Ok(Self(translation))
     }
 
@@ -108,8 +108,10 @@ fn read_file_or_stdin(file: &Path) -> std::io::Result<String> {
 ///
 /// As in rsync, the prefix `+ ` includes and `- ` excludes. A line without a prefix includes if `is_include` is true.
 fn flag_of(line: &str, is_include: bool) -> Option<Flag> {
+    if line.trim().is_empty() || line.starts_with(['#', ';']) {
+        return None;
+    }
     match line.split_at_checked(2) {
-        _ if line.trim().is_empty() || line.starts_with(['#', ';']) => None,
         Some(("+ ", pattern)) => Some(Flag::Include(pattern.to_owned())),
         Some(("- ", pattern)) => Some(Flag::Exclude(pattern.to_owned())),
         _ if is_include => Some(Flag::Include(line.to_owned())),

@@ -132,12 +132,12 @@ async fn list_items(client: &Client, path: &str) -> Result<Vec<Value>> {
 
 /// The Storages and repositories with keys in the old namespace. `query` is appended to each list request.
 async fn list_exposed(client: &Client, query: &str) -> Result<Vec<Exposed>> {
-    let mut found = Vec::new();
+    let mut exposed_objects = Vec::new();
     for info in [&Storage::INFO, &BackupRepository::INFO] {
-        let all = list_items(client, &(objects::path(info, "", None) + query)).await?;
-        found.extend(all.into_iter().filter_map(|object| Exposed::of(info, object)));
+        let items = list_items(client, &(objects::path(info, "", None) + query)).await?;
+        exposed_objects.extend(items.into_iter().filter_map(|object| Exposed::of(info, object)));
     }
-    Ok(found)
+    Ok(exposed_objects)
 }
 
 /// The warnings of `fluvial doctor` about keys in [`OLD_NAMESPACE`]. They come from the hub's local replica, so the
@@ -164,34 +164,34 @@ async fn set_moved(client: &Client, path: &str, value: Option<&str>) -> Result<(
 
 /// Copies a Secret from the old namespace to the system namespace, and labels the original as moved.
 async fn copy_secret(client: &Client, name: &str) -> Result<()> {
-    let [from, to] =
+    let [original_path, copy_path] =
         [OLD_NAMESPACE, SYSTEM_NAMESPACE].map(|namespace| objects::path(&Secret::INFO, namespace, Some(name)));
-    let old = match client::get(client, &from, JSON).await {
+    let original = match client::get(client, &original_path, JSON).await {
         // The Secret has been moved already, and applying a manifest has brought the old reference back.
-        Err(failure) if failure.is_not_found() && client::get(client, &to, JSON).await.is_ok() => return Ok(()),
-        old => old?,
+        Err(failure) if failure.is_not_found() && client::get(client, &copy_path, JSON).await.is_ok() => return Ok(()),
+        original => original?,
     };
     // Keep only cluster-scoped owners. An owner in the old namespace would not be found from the new one, so the copy
     // would be garbage-collected.
     let is_cluster_scoped =
         |owner: &&Value| owner["kind"] == Storage::INFO.kind || owner["kind"] == BackupRepository::INFO.kind;
     let owners: Vec<_> =
-        old["metadata"]["ownerReferences"].as_array().into_iter().flatten().filter(is_cluster_scoped).collect();
-    let mut new = json!({ "metadata": { "name": name, "ownerReferences": owners }, "data": old["data"] });
-    if let Some(owner) = old["metadata"]["labels"].get(OPTIONS_OF) {
-        new["metadata"]["labels"] = json!({ OPTIONS_OF: owner });
+        original["metadata"]["ownerReferences"].as_array().into_iter().flatten().filter(is_cluster_scoped).collect();
+    let mut copy = json!({ "metadata": { "name": name, "ownerReferences": owners }, "data": original["data"] });
+    if let Some(owner) = original["metadata"]["labels"].get(OPTIONS_OF) {
+        copy["metadata"]["labels"] = json!({ OPTIONS_OF: owner });
     }
 
     // Create the copy. An existing one, as from an interrupted move, is accepted only if it has the same data.
-    let all = objects::path(&Secret::INFO, SYSTEM_NAMESPACE, None);
-    match client::write(client, Method::POST, &all, Some((JSON, &new))).await {
+    let system_secrets_path = objects::path(&Secret::INFO, SYSTEM_NAMESPACE, None);
+    match client::write(client, Method::POST, &system_secrets_path, Some((JSON, &copy))).await {
         Err(failure) if failure.code() == Some(409) => ensure!(
-            client::get(client, &to, JSON).await?["data"] == old["data"],
+            client::get(client, &copy_path, JSON).await?["data"] == original["data"],
             "namespace {SYSTEM_NAMESPACE} has one of that name with other values: make the two equal"
         ),
         created => drop(created?),
     }
-    set_moved(client, &from, Some("true")).await
+    set_moved(client, &original_path, Some("true")).await
 }
 
 /// Deletes the original of a copied Secret, waiting until `deadline` for running work to stop using it.
@@ -245,10 +245,11 @@ pub(crate) async fn run(client: &Client, MoveKeys { dry_run, timeout }: MoveKeys
     }
 
     // Delete the originals that are labelled as moved, including those from an earlier, interrupted run.
-    let moved = client::with_query(&objects::path(&Secret::INFO, OLD_NAMESPACE, None), [("labelSelector", MOVED)]);
-    let moved = list_items(client, &moved).await?;
+    let moved_secrets_path =
+        client::with_query(&objects::path(&Secret::INFO, OLD_NAMESPACE, None), [("labelSelector", MOVED)]);
+    let moved_secrets = list_items(client, &moved_secrets_path).await?;
     let deadline = Instant::now() + timeout;
-    for name in moved.iter().map(name_of) {
+    for name in moved_secrets.iter().map(name_of) {
         let outcome = if dry_run { Ok("would be deleted") } else { delete_original(client, name, deadline).await };
         report(format!("secret {OLD_NAMESPACE}/{name}"), outcome.map(str::to_owned))?;
     }

@@ -80,9 +80,9 @@ fn table_lines(contents: &Contents, name: &str) -> Vec<Line> {
         lines.push(continued(&columns.join(", ")));
     }
     if contents.tables.len() > TABLES || contents.tables.iter().any(|table| table.columns.len() > COLUMNS) {
-        let all = output::count(contents.tables.len() as u64, "table", "tables");
+        let table_count = output::count(contents.tables.len() as u64, "table", "tables");
         lines.push(faint(&format!(
-            "To list all columns of {all}: fluvial query \"select * from columns where dataset = '{name}'\""
+            "To list all columns of {table_count}: fluvial query \"select * from columns where dataset = '{name}'\""
         )));
     }
     if contents.omitted_tables > 0 {
@@ -98,8 +98,8 @@ fn table_lines(contents: &Contents, name: &str) -> Vec<Line> {
         });
     }
     if contents.skipped_files > SKIPPED as u64 {
-        let more = output::count(contents.skipped_files - SKIPPED as u64, "more file was", "more files were");
-        lines.push(faint(&format!("{more} not read; the dataset's web page and `about()` in Python list them")));
+        let more_files = output::count(contents.skipped_files - SKIPPED as u64, "more file was", "more files were");
+        lines.push(faint(&format!("{more_files} not read; the dataset's web page and `about()` in Python list them")));
     }
     lines
 }
@@ -133,14 +133,14 @@ fn column_summary(column: &Column) -> String {
     format!("{} {}{partition}", column.name, column.data_type)
 }
 
-/// The first lines of the dataset's README as plain text, followed by the command that prints the rest. `flag` is the
-/// namespace option for that command.
-fn readme_lines(contents: &Contents, name: &str, flag: &str) -> Vec<Line> {
+/// The first lines of the dataset's README as plain text, followed by the command that prints the rest.
+/// `namespace_flag` is appended to that command.
+fn readme_lines(contents: &Contents, name: &str, namespace_flag: &str) -> Vec<Line> {
     let Some(readme) = &contents.readme else { return Vec::new() };
-    let mut text = readme.text.lines().map(str::trim_end).filter(|line| !line.is_empty()).peekable();
+    let mut source_lines = readme.text.lines().map(str::trim_end).filter(|line| !line.is_empty()).peekable();
     // Skip YAML front matter, which model cards have.
-    if text.next_if_eq(&"---").is_some() {
-        text.find(|line| *line == "---");
+    if source_lines.next_if_eq(&"---").is_some() {
+        source_lines.find(|line| *line == "---");
     }
     // Strip Markdown's heading and bold marks, and cut each line at 400 bytes.
     let format_line = |(index, line): (usize, &str)| {
@@ -148,8 +148,12 @@ fn readme_lines(contents: &Contents, name: &str, flag: &str) -> Vec<Line> {
         let line = &line[..line.floor_char_boundary(400)];
         if index == 0 { Line::fact("README", line) } else { continued(line) }
     };
-    let mut lines: Vec<Line> = text.by_ref().take(README_LINES).enumerate().map(format_line).collect();
-    lines.extend(text.next().map(|_| faint(&format!("To read on: fluvial dataset cat {name} {}{flag}", readme.path))));
+    let mut lines: Vec<Line> = source_lines.by_ref().take(README_LINES).enumerate().map(format_line).collect();
+    lines.extend(
+        source_lines
+            .next()
+            .map(|_| faint(&format!("To read on: fluvial dataset cat {name} {}{namespace_flag}", readme.path))),
+    );
     lines
 }
 

@@ -27,9 +27,10 @@ fn for_terminal(unprinted: &mut Vec<u8>, data: &[u8]) -> String {
     parts.join("\r")
 }
 
-/// Prints the log of the DataProcess at the API path `process`. With `follow`, keeps printing until the process ends.
-pub(crate) async fn print(client: &Client, process: &str, follow: bool) -> Result<()> {
-    let path = client::with_query(&format!("{process}/log"), follow.then_some(("follow", "true")));
+/// Prints the log of the DataProcess at the API path `process_path`. With `follow`, keeps printing until the process
+/// ends.
+pub(crate) async fn print(client: &Client, process_path: &str, follow: bool) -> Result<()> {
+    let path = client::with_query(&format!("{process_path}/log"), follow.then_some(("follow", "true")));
     let call = Call { method: Method::GET, path: &path, content: None, accept: "*/*" };
     let mut body = loop {
         match client::open(client, call.clone()).await {
@@ -41,19 +42,19 @@ pub(crate) async fn print(client: &Client, process: &str, follow: bool) -> Resul
     // A quiet process looks like a dead connection. So after each silence, ask the hub whether the process still runs.
     let mut is_running = follow;
     // Only output to a terminal is escaped and needs this buffer. Other output is written unchanged.
-    let mut unprinted = stdout().is_terminal().then(Vec::new);
+    let mut terminal_buffer = stdout().is_terminal().then(Vec::new);
     loop {
         match tokio::time::timeout(RESPONSE_TIMEOUT, body.frame()).await {
             Ok(None) => return Ok(()),
             Ok(Some(frame)) => {
                 if let Ok(data) = frame.context(INTERRUPTED)?.into_data() {
-                    match &mut unprinted {
-                        Some(unprinted) => output::write(for_terminal(unprinted, &data).as_bytes())?,
+                    match &mut terminal_buffer {
+                        Some(terminal_buffer) => output::write(for_terminal(terminal_buffer, &data).as_bytes())?,
                         None => output::write(&data)?,
                     }
                 }
             }
-            Err(_) if is_running => match client::get(client, process, JSON).await {
+            Err(_) if is_running => match client::get(client, process_path, JSON).await {
                 Ok(object) => is_running = !object["status"]["finishedTime"].is_string(),
                 // The hub answered, but is busy or has no leader. Keep waiting for output.
                 Err(failure) if failure.code().is_some() && failure.is_transient() => {}

@@ -167,19 +167,19 @@ pub(crate) async fn report_created(
 /// # Errors
 /// If there is none, or several of different kinds.
 pub(crate) async fn find(client: &Client, namespace: &str, name: &str) -> Result<&'static KindInfo> {
-    let mut found: Vec<&'static KindInfo> = Vec::new();
+    let mut matching_kinds: Vec<&'static KindInfo> = Vec::new();
     for info in OPERATIONS {
         match client::get(client, &path(info, namespace, name)?, JSON).await {
-            Ok(_) => found.push(info),
+            Ok(_) => matching_kinds.push(info),
             Err(failure) if failure.is_not_found() => {}
             Err(failure) => return Err(failure.into()),
         }
     }
-    match found.as_slice() {
-        [one] => Ok(one),
+    match matching_kinds.as_slice() {
+        [only_kind] => Ok(only_kind),
         [] => bail!("there is no operation \"{name}\" in namespace \"{namespace}\""),
-        several => {
-            let kinds: Vec<&str> = several.iter().map(|info| info.kind).collect();
+        several_kinds => {
+            let kinds: Vec<&str> = several_kinds.iter().map(|info| info.kind).collect();
             bail!("\"{name}\" is the name of several operations: {}", kinds.join(", "))
         }
     }
@@ -200,34 +200,36 @@ pub(crate) async fn wait(
 
 /// Waits for an operation while showing its progress, prints its result in `form`, and fails unless it completed.
 ///
-/// Ctrl-C stops the wait, but not the operation. `created` is when this command created the operation, if it did; the
-/// result then states the time since.
+/// Ctrl-C stops the wait, but not the operation. `created_at` is when this command created the operation, if it did;
+/// the result then states the time since.
 async fn wait_since(
     client: &Client,
-    named: Named<'_>,
+    operation_id: Named<'_>,
     timeout: Option<Duration>,
     form: output::Form,
-    created: Option<Instant>,
+    created_at: Option<Instant>,
 ) -> Result<()> {
-    let (info, namespace, name) = named;
-    let limit = timeout.unwrap_or(DAY);
+    let (info, namespace, name) = operation_id;
+    let time_limit = timeout.unwrap_or(DAY);
     let is_process = info.kind == DataProcess::INFO.kind;
-    let ended = Box::pin(async {
+    let until_ended = Box::pin(async {
         if is_process && form == output::Form::Table {
-            follow_with_output(client, named, limit).await
+            follow_with_output(client, operation_id, time_limit).await
         } else {
-            follow_object(client, named, limit, &mut Progress::stderr()).await
+            follow_object(client, operation_id, time_limit, &mut Progress::stderr()).await
         }
     });
     let operation = tokio::select! {
-        operation = ended => operation?,
+        operation = until_ended => operation?,
         interrupted = tokio::signal::ctrl_c() => {
             interrupted.context("listening for Ctrl-C")?;
             bail!("{}", still_running_message(namespace, name, "interrupted while waiting"));
         }
     };
     match form {
-        output::Form::Table => Box::pin(show_result(client, info, &operation, created.map(|at| at.elapsed()))).await?,
+        output::Form::Table => {
+            Box::pin(show_result(client, info, &operation, created_at.map(|at| at.elapsed()))).await?
+        }
         form => output::value(&operation["status"], form)?,
     }
     match complete(name, &common_status(&operation["status"])?) {
@@ -256,11 +258,12 @@ async fn show_result(client: &Client, info: &KindInfo, operation: &Value, waited
     // The time waited applies to the whole operation. Each part shows its own run time instead.
     let waited = if parts.is_empty() { waited } else { None };
 
-    let whole = Outcome::of(operation, client.default_namespace(), None)?;
-    let outcomes =
-        results.iter().map(|result| Ok(Outcome::of(result, client.default_namespace(), waited)?.within(&whole)));
-    let all_lines = outcome::of_targets(&outcomes.collect::<Result<Vec<_>>>()?, output::remarks_printed());
-    for (result, lines) in results.iter().zip(all_lines) {
+    let overall_outcome = Outcome::of(operation, client.default_namespace(), None)?;
+    let outcomes = results
+        .iter()
+        .map(|result| Ok(Outcome::of(result, client.default_namespace(), waited)?.within(&overall_outcome)));
+    let lines_per_result = outcome::of_targets(&outcomes.collect::<Result<Vec<_>>>()?, output::remarks_printed());
+    for (result, lines) in results.iter().zip(lines_per_result) {
         if output::is_verbose() && result["status"]["changes"].is_object() {
             let name = output::cell(&result["metadata"]["name"]);
             show_details(client, &path(info, &namespace, &name)?, result).await?;
@@ -288,22 +291,22 @@ fn warnings(status: &Value) -> impl Iterator<Item = &str> {
 
 /// Waits for a DataProcess to end while printing its output, and returns the operation. A failure to read the output
 /// only causes a warning.
-async fn follow_with_output(client: &Client, named: Named<'_>, within: Duration) -> Result<Value> {
-    let (info, namespace, name) = named;
+async fn follow_with_output(client: &Client, operation_id: Named<'_>, timeout: Duration) -> Result<Value> {
+    let (info, namespace, name) = operation_id;
     let path = path(info, namespace, name)?;
     let mut progress = Progress::reasons();
     let mut printing = Box::pin(logs::follow_from_start(client, &path));
-    let mut following = Box::pin(follow_object(client, named, within, &mut progress));
+    let mut following = Box::pin(follow_object(client, operation_id, timeout, &mut progress));
     // Either may finish first. If the process ends first, its remaining output gets a limited time to arrive.
-    let (operation, printed) = tokio::select! {
-        printed = &mut printing => (following.await?, printed),
+    let (operation, print_result) = tokio::select! {
+        print_result = &mut printing => (following.await?, print_result),
         operation = &mut following => {
             let operation = operation?;
             let rest = tokio::time::timeout(client::RESPONSE_TIMEOUT, printing).await;
             (operation, rest.unwrap_or_else(|elapsed| Err(elapsed.into())))
         }
     };
-    if let Err(error) = printed {
+    if let Err(error) = print_result {
         eprintln!("warning: the output may be incomplete: {error:#}");
     }
     Ok(operation)
@@ -372,9 +375,14 @@ pub(crate) async fn follow(
 /// tolerates hub outages.
 ///
 /// A sync with `--follow` never ends, so the wait stops after one pass over its files. Fails if the operation is
-/// deleted, or still runs after `within`.
-async fn follow_object(client: &Client, named: Named<'_>, within: Duration, progress: &mut Progress) -> Result<Value> {
-    let (info, namespace, name) = named;
+/// deleted, or still runs after `timeout`.
+async fn follow_object(
+    client: &Client,
+    operation_id: Named<'_>,
+    timeout: Duration,
+    progress: &mut Progress,
+) -> Result<Value> {
+    let (info, namespace, name) = operation_id;
     let path = path(info, namespace, name)?;
     // The latest status message in parentheses, for the error after a timeout.
     let mut last_message = String::new();
@@ -382,7 +390,7 @@ async fn follow_object(client: &Client, named: Named<'_>, within: Duration, prog
     let mut shown_warnings = Vec::new();
     // Each poll that must go on waiting returns `Check::QUIET`, which prints nothing: the progress display already
     // shows why the operation waits.
-    let ended = wait::until(within, async |wait| {
+    let wait_result = wait::until(timeout, async |wait| {
         let mut object = match client::get(client, &path, JSON).await {
             Ok(object) => object,
             Err(failure) if failure.is_transient() => {
@@ -408,20 +416,22 @@ async fn follow_object(client: &Client, named: Named<'_>, within: Duration, prog
 
         // Show each warning once, and update the progress display.
         for warning in warnings(&status) {
-            if !shown_warnings.iter().any(|known| known == warning) {
+            if !shown_warnings.iter().any(|shown| shown == warning) {
                 progress.warn(warning);
                 shown_warnings.push(warning.to_owned());
             }
         }
         progress.show(&common);
         // A sync with --follow never ends. Stop waiting once it has finished a pass and is waiting for the next.
-        if common.phase.is_final() || (status["follow"].is_object() && status["passes"]["nextTime"].is_string()) {
+        let is_between_passes = status["follow"].is_object() && status["passes"]["nextTime"].is_string();
+        if common.phase.is_final() || is_between_passes {
             return Ok(Check::Done(object));
         }
         // If the source changes all the time, no poll may find the sync idle. So also stop when another pass has
         // succeeded.
         let passes = status["follow"]["passes"].as_u64().unwrap_or_default();
-        let has_finished_a_pass = passes > *passes_at_start.get_or_insert(passes);
+        let initial_passes = *passes_at_start.get_or_insert(passes);
+        let has_finished_a_pass = passes > initial_passes;
         if has_finished_a_pass && status["follow"]["failures"] == 0 {
             object["status"]["reason"] = Reason::Following.as_str().into();
             object["status"]["message"] = "a pass is complete, and the next is due".into();
@@ -431,8 +441,8 @@ async fn follow_object(client: &Client, named: Named<'_>, within: Duration, prog
     })
     .await;
     progress.end();
-    let why = format!("it has not ended within {}{last_message}", human_duration(within));
-    ended?.map_err(|_| anyhow!(still_running_message(namespace, name, &why)))
+    let why = format!("it has not ended within {}{last_message}", human_duration(timeout));
+    wait_result?.map_err(|_| anyhow!(still_running_message(namespace, name, &why)))
 }
 
 /// An operation's status, or null if it is stale: a flow was restarted, and its status still describes the previous

@@ -78,19 +78,22 @@ fn parse_pairs(texts: &[String]) -> Option<BTreeMap<String, String>> {
 
 /// Splits parsed options into plain and secret ones.
 ///
-/// `plain` comes from `--option`; those of its keys that are known to be credentials become secret. `hidden` comes from
-/// `--secret-option`, whose values may name a file or an environment variable.
-pub(crate) fn sort(plain: BTreeMap<String, String>, hidden: BTreeMap<String, String>) -> Result<SplitOptions> {
-    let mut sorted = SplitOptions::default();
-    for (key, value) in plain {
+/// `options` comes from `--option`; those of its keys that are known to be credentials become secret. `secret_options`
+/// comes from `--secret-option`, whose values may name a file or an environment variable.
+pub(crate) fn sort(
+    options: BTreeMap<String, String>,
+    secret_options: BTreeMap<String, String>,
+) -> Result<SplitOptions> {
+    let mut split_options = SplitOptions::default();
+    for (key, value) in options {
         if is_secret_option(&key) {
-            sorted.secret.insert(key, value.into());
+            split_options.secret.insert(key, value.into());
         } else {
-            sorted.plain.insert(key, value);
+            split_options.plain.insert(key, value);
         }
     }
-    for (key, value) in hidden {
-        if sorted.plain.contains_key(&key) || sorted.secret.contains_key(&key) {
+    for (key, value) in secret_options {
+        if split_options.plain.contains_key(&key) || split_options.secret.contains_key(&key) {
             bail!("--secret-option {key}: also set with --option");
         }
         let SecretValue { value, untrimmed } =
@@ -103,9 +106,9 @@ pub(crate) fn sort(plain: BTreeMap<String, String>, hidden: BTreeMap<String, Str
                  env:NAME keeps them"
             );
         }
-        sorted.secret.insert(key, value);
+        split_options.secret.insert(key, value);
     }
-    Ok(sorted)
+    Ok(split_options)
 }
 
 /// A secret from the command line.

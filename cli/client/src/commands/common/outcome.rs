@@ -80,17 +80,19 @@ impl Outcome {
     /// Lays out the result: a summary, the causes of failed or skipped files, and notes. A failed operation's message
     /// is left to the command's error.
     ///
-    /// `others` is the number of lines that the command prints besides these. Fewer causes are listed so that all fit
-    /// the limit.
-    pub(crate) fn lines(&self, others: usize) -> Vec<Line> {
+    /// `other_line_count` is the number of lines that the command prints besides these. Fewer causes are listed so that
+    /// all fit the limit.
+    pub(crate) fn lines(&self, other_line_count: usize) -> Vec<Line> {
         let mut lines = self.summary();
         let notes = self.notes();
-        let is_repeat = self.is_sync() && self.status.changes.is_some_and(|changes| changes.previous_files > 0);
-        let limit = if is_repeat { REPEAT_LINES } else { FIRST_LINES };
+        let is_repeated_sync = self.is_sync() && self.status.changes.is_some_and(|changes| changes.previous_files > 0);
+        let line_limit = if is_repeated_sync { REPEAT_LINES } else { FIRST_LINES };
         // Reserve one line for the command that lists all entries and, after a failure, one for the error.
-        let room = limit.saturating_sub(others + lines.len() + notes.len() + 1 + usize::from(!self.is_success()));
+        let room_for_causes = line_limit
+            .saturating_sub(other_line_count + lines.len() + notes.len() + 1 + usize::from(!self.is_success()));
         let reports = self.reports();
-        let (causes, names_every_file) = causes(&reports, if output::is_verbose() { usize::MAX } else { room.max(1) });
+        let (causes, names_every_file) =
+            causes(&reports, if output::is_verbose() { usize::MAX } else { room_for_causes.max(1) });
         // If the summary ends with the hub's verdict and causes follow, end that line with a colon.
         let has_verdict = self.is_success() || self.is_part;
         if !causes.is_empty()
@@ -170,26 +172,30 @@ impl Outcome {
         let DataMigrateStatus { operation, changes, account, .. } = &self.status;
         // `account` is the final count of the files at both ends. A sync that was stopped before it wrote anything has
         // none; its changes were only planned, so they are not reported as done.
-        let applied = if self.is_success() || account.is_some() { *changes } else { None };
-        let done = applied.map(|changes| Changes {
+        let applied_changes = if self.is_success() || account.is_some() { *changes } else { None };
+        let work = applied_changes.map(|changes| Changes {
             removed: account.map_or(changes.all_removed(), |account| account.removed),
             removed_foreign: 0,
             ..changes
         });
 
         // The first line says what was done. If nothing was, the number of unchanged files opens the verdict instead.
-        let is_idle = |done: &Changes| done.is_empty() && done.compared + done.locked == 0;
+        let is_idle = |work: &Changes| work.is_empty() && work.compared + work.locked == 0;
         let mut lines =
-            Vec::from_iter(done.filter(|done| !is_idle(done)).map(|done| Line::plain(self.work_done(&done))));
+            Vec::from_iter(work.filter(|work| !is_idle(work)).map(|work| Line::plain(self.work_done(&work))));
         if self.is_success() {
-            let found = match done.filter(is_idle).map(|done| done.unchanged) {
+            let verdict_prefix = match work.filter(is_idle).map(|work| work.unchanged) {
                 Some(files @ 1..) => format!("Found {}: ", output::count(files, "unchanged file", "unchanged files")),
                 _ => String::new(),
             };
             // The verdict is a warning if the ends differ, or if the files came from a copy and not from the source.
             let is_exact =
                 account.is_none_or(|account| account.is_equal()) && operation.reason != Reason::SyncedFromCopy;
-            lines.extend(sentences(if is_exact { Tone::Good } else { Tone::Warning }, &found, &operation.message));
+            lines.extend(sentences(
+                if is_exact { Tone::Good } else { Tone::Warning },
+                &verdict_prefix,
+                &operation.message,
+            ));
         } else if self.is_part {
             lines.extend(sentences(Tone::Bad, "", &operation.message));
         }
@@ -215,17 +221,20 @@ impl Outcome {
         if !self.is_success() {
             return Vec::new();
         }
-        let verb = match self.work.as_str() {
-            _ if progress.files_done == 0 || *reason == Reason::DryRun => None,
-            "migrate" => Some("Migrated"),
-            "verify" => Some("Checked"),
-            "backup" => Some("Backed up"),
-            "restore" => Some("Restored"),
-            "load" => Some("Cached"),
-            _ => None,
+        let verb = if progress.files_done == 0 || *reason == Reason::DryRun {
+            None
+        } else {
+            match self.work.as_str() {
+                "migrate" => Some("Migrated"),
+                "verify" => Some("Checked"),
+                "backup" => Some("Backed up"),
+                "restore" => Some("Restored"),
+                "load" => Some("Cached"),
+                _ => None,
+            }
         };
         let files = output::count(progress.files_done, "file", "files");
-        let start = match verb {
+        let message_prefix = match verb {
             Some(verb) => format!("{verb} {files} ({}){}: ", output::bytes(progress.bytes_done), self.in_time()),
             None if let Some(account) = self.status.account.filter(|_| self.work == "cutover") => {
                 format!("Compared {}{}: ", output::count(account.source, "file", "files"), self.in_time())
@@ -233,7 +242,7 @@ impl Outcome {
             None => format!("Done{}: ", self.in_time()),
         };
         let is_exact = self.status.account.is_none_or(|account| account.is_equal());
-        sentences(if is_exact { Tone::Good } else { Tone::Warning }, &start, message)
+        sentences(if is_exact { Tone::Good } else { Tone::Warning }, &message_prefix, message)
     }
 }
 
@@ -278,11 +287,15 @@ pub(crate) fn route(plan: &MigratePlan) -> Vec<Line> {
 
 /// The size of the written files, followed by each of these that is not zero: bytes copied inside the store, bytes sent
 /// over the network, and bytes saved.
-fn sizes_text(done: &Changes) -> String {
-    let others =
-        [(done.server_side, "copied inside the store"), (done.wire_bytes, "on the wire"), (done.saved_bytes, "saved")];
-    let others = others.iter().filter(|(bytes, _)| *bytes > 0);
-    others.fold(output::bytes(done.bytes), |text, (bytes, what)| format!("{text}, {} {what}", output::bytes(*bytes)))
+fn sizes_text(changes: &Changes) -> String {
+    let extra_sizes = [
+        (changes.server_side, "copied inside the store"),
+        (changes.wire_bytes, "on the wire"),
+        (changes.saved_bytes, "saved"),
+    ];
+    let extra_sizes = extra_sizes.iter().filter(|(bytes, _)| *bytes > 0);
+    extra_sizes
+        .fold(output::bytes(changes.bytes), |text, (bytes, label)| format!("{text}, {} {label}", output::bytes(*bytes)))
 }
 
 /// Formats a message of the hub, prefixed with `start`. In a long message, each clause after the first becomes a note.
@@ -307,19 +320,19 @@ fn shortened(cause: &ReportedCause) -> ReportedCause {
     }
 }
 
-/// Lists why files in `reports` failed or were left out, one line for each cause and at most `room` lines.
+/// Lists why files in `reports` failed or were left out, one line for each cause and at most `max_lines` lines.
 ///
 /// The flag is true if the lines name every reported file, so that the user need not be referred to the full report.
-pub(crate) fn causes(reports: &[&Summary], room: usize) -> (Vec<Line>, bool) {
+pub(crate) fn causes(reports: &[&Summary], max_lines: usize) -> (Vec<Line>, bool) {
     let mut lines: Vec<Line> = Vec::new();
     let mut unlisted_files = 0;
     let mut names_every_file = true;
     for report in reports {
-        let shown = &report.causes[..report.causes.len().min(room - lines.len())];
-        unlisted_files += report.others(shown.len());
+        let shown_causes = &report.causes[..report.causes.len().min(max_lines - lines.len())];
+        unlisted_files += report.others(shown_causes.len());
         // A line names only one example file, so it is complete only for a cause with a single file.
-        names_every_file &= shown.iter().all(|cause| cause.count == 1);
-        lines.extend(shown.iter().map(|cause| {
+        names_every_file &= shown_causes.iter().all(|cause| cause.count == 1);
+        lines.extend(shown_causes.iter().map(|cause| {
             let is_failure = FileReason::named(&cause.reason).is_some_and(FileReason::is_failure);
             Line::new(if is_failure { Tone::Bad } else { Tone::Plain }, format!("  {}", shortened(cause)))
         }));

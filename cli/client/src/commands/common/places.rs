@@ -74,37 +74,24 @@ pub(crate) async fn refuse_bare_folders(
     datasets: &[String],
     storages: &[String],
 ) -> Result<()> {
-    async fn refuse_if_no_object<R: Resource>(client: &Client, namespace: &str, names: &[String]) -> Result<()> {
-        for name in names.iter().filter(|name| !is_location(name) && Path::new(name).is_dir()) {
-            let is_missing = R::INFO.name_rule.problem(name).is_some()
-                || matches!(objects::get::<R>(client, namespace, name).await, Ok(None));
-            ensure!(
-                !is_missing,
-                "there is no {} \"{name}\": for the folder of that name, write ./{name}",
-                R::INFO.singular
-            );
-        }
-        Ok(())
-    }
-
     // Check the sources, which would be taken for datasets.
     refuse_if_no_object::<Dataset>(client, namespace, datasets).await?;
     for name in datasets.iter().filter(|name| !is_location(name) && Path::new(name).is_dir()) {
         let Ok(Some(dataset)) = objects::get::<Dataset>(client, namespace, name).await else { continue };
         let [source] = dataset.sources() else { continue };
-        let here = location::parse(name)?;
+        let local_folder = location::parse(name)?;
         // An earlier command may have registered a dataset of this name for another folder, without the user noticing.
-        if is_registered(&dataset.metadata) && source.mount_point != here.to_string() {
+        if is_registered(&dataset.metadata) && source.mount_point != local_folder.to_string() {
             let source = output::plain(&source.mount_point);
-            let meaning = format!(
+            let ambiguity_message = format!(
                 "\"{name}\" means the dataset of {source}, not the folder here: write either that, or ./{name}"
             );
             // If a target is another folder or a URI, the source probably means the folder here, so refuse. Otherwise a
             // warning is enough.
             let is_elsewhere =
-                |target: &String| is_location(target) && location::parse(target).is_ok_and(|uri| uri != here);
-            ensure!(!storages.iter().any(is_elsewhere), meaning);
-            eprintln!("warning: {meaning}");
+                |target: &String| is_location(target) && location::parse(target).is_ok_and(|uri| uri != local_folder);
+            ensure!(!storages.iter().any(is_elsewhere), ambiguity_message);
+            eprintln!("warning: {ambiguity_message}");
         }
     }
 
@@ -114,12 +101,29 @@ pub(crate) async fn refuse_bare_folders(
         let Ok(Some(storage)) = objects::get::<Storage>(client, "", name).await else { continue };
         if is_registered(&storage.metadata) && storage.spec.uri != location::parse(name)?.to_string() {
             let uri = output::plain(&storage.spec.uri);
-            let meaning =
+            let ambiguity_message =
                 format!("\"{name}\" means the Storage at {uri}, not the folder here: write either that, or ./{name}");
             // If all sources are dataset names, the target probably does mean the Storage, so a warning is enough.
-            ensure!(!datasets.iter().any(|source| is_location(source) || Path::new(source).is_dir()), meaning);
-            eprintln!("warning: {meaning}");
+            ensure!(
+                !datasets.iter().any(|source| is_location(source) || Path::new(source).is_dir()),
+                ambiguity_message
+            );
+            eprintln!("warning: {ambiguity_message}");
         }
+    }
+    Ok(())
+}
+
+/// Fails if one of `names` is the name of a local folder, but of no object of kind `R`.
+async fn refuse_if_no_object<R: Resource>(client: &Client, namespace: &str, names: &[String]) -> Result<()> {
+    for name in names.iter().filter(|name| !is_location(name) && Path::new(name).is_dir()) {
+        let is_missing = R::INFO.name_rule.problem(name).is_some()
+            || matches!(objects::get::<R>(client, namespace, name).await, Ok(None));
+        ensure!(
+            !is_missing,
+            "there is no {} \"{name}\": for the folder of that name, write ./{name}",
+            R::INFO.singular
+        );
     }
     Ok(())
 }

@@ -170,11 +170,11 @@ fn progress_text(status: &CommonStatus, waiting_for: Option<&str>) -> String {
         #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "the rate is for display only")]
         parts.push(format!("{}/s", output::bytes(progress.bytes_per_second as u64)));
     }
-    let left = progress.eta_seconds.and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
-    parts.extend(left.map(|left| format!("{} left", human_duration(left))));
+    let time_left = progress.eta_seconds.and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
+    parts.extend(time_left.map(|duration| format!("{} left", human_duration(duration))));
     parts.extend(progress.nodes.map(|nodes| format!("on {nodes} nodes")));
-    let limit = if output::is_verbose() { progress.bottleneck } else { None };
-    parts.extend(limit.map(|limit| format!("limited by the {}", limit.as_str())));
+    let bottleneck = if output::is_verbose() { progress.bottleneck } else { None };
+    parts.extend(bottleneck.map(|bottleneck| format!("limited by the {}", bottleneck.as_str())));
     // Put the reason for waiting first, because a progress bar cuts off the end of a long message.
     parts.splice(..0, waiting_for.map(str::to_owned));
     if parts.is_empty() { activity(status).to_owned() } else { format!("{}: {}", activity(status), parts.join(", ")) }

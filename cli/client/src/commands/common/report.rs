@@ -40,13 +40,13 @@ impl From<String> for Reporter {
 /// Prints the file reports of `reporters` as a single table, CSV file or JSON array. The rows are streamed, not held in
 /// memory.
 pub(crate) async fn print(client: &Client, reporters: &[Reporter], form: Form) -> Result<()> {
-    let mut rows = 0_u64;
+    let mut row_count = 0_u64;
     if form == Form::Csv {
         output::write(csv_line(COLUMNS)?.as_bytes())?;
     }
     for Reporter { path, copy } in reporters {
         print_rows(client, path, |row| {
-            rows += 1;
+            row_count += 1;
             let row = &mut row.clone();
             if let Some(copy) = copy {
                 row["copy"] = copy.as_str().into();
@@ -56,12 +56,12 @@ pub(crate) async fn print(client: &Client, reporters: &[Reporter], form: Form) -
                 Form::Table => Ok(row_line(row)),
                 Form::Csv => csv_line(COLUMNS.map(|column| cell_text(row, column))),
                 // The first row opens the JSON array, and each later one is preceded by a comma.
-                Form::Json => Ok(format!("{}\n  {row}", if rows == 1 { "[" } else { "," })),
+                Form::Json => Ok(format!("{}\n  {row}", if row_count == 1 { "[" } else { "," })),
             }
         })
         .await?;
     }
-    match (form, rows) {
+    match (form, row_count) {
         (Form::Json, 0) => output::print("[]")?,
         (Form::Json, _) => output::print("\n]")?,
         (Form::Table, 0) => eprintln!("no files to report"),
@@ -86,10 +86,10 @@ pub(crate) async fn print_lines(client: &Client, path: &str, is_shown: impl Fn(&
 /// At most `limit` added files and `limit` files to compare are named, and the rest are counted. Prints nothing for a
 /// user who may not list files.
 pub(crate) async fn print_changes(client: &Client, path: &str, limit: u64) -> Result<()> {
-    let mut added = 0;
-    let mut compared = 0;
+    let mut added_count = 0;
+    let mut compared_count = 0;
     // This prints each row itself, in colour, and so returns no text for `print_rows` to print.
-    let show = |row: &Value| {
+    let print_change = |row: &Value| {
         let (sign, tone) = match FileReason::named(cell_text(row, "reason")) {
             Some(FileReason::Added) => ('+', Tone::Good),
             Some(FileReason::Changed) => ('~', Tone::Warning),
@@ -98,9 +98,9 @@ pub(crate) async fn print_changes(client: &Client, path: &str, limit: u64) -> Re
             Some(FileReason::Compared) => ('?', Tone::Faint),
             _ => return Ok(String::new()),
         };
-        added += u64::from(sign == '+');
-        compared += u64::from(sign == '?');
-        let is_over_limit = (sign == '+' && added > limit) || (sign == '?' && compared > limit);
+        added_count += u64::from(sign == '+');
+        compared_count += u64::from(sign == '?');
+        let is_over_limit = (sign == '+' && added_count > limit) || (sign == '?' && compared_count > limit);
         if !is_over_limit {
             let remark = Some(cell_text(row, "message"))
                 .filter(|message| !message.is_empty())
@@ -112,19 +112,19 @@ pub(crate) async fn print_changes(client: &Client, path: &str, limit: u64) -> Re
         }
         Ok(String::new())
     };
-    match print_rows(client, path, show).await {
+    match print_rows(client, path, print_change).await {
         Err(error) if client::is_forbidden(&error) => return Ok(()),
         printed => printed?,
     }
 
     // Say how many files were not named.
-    let truncated = [('+', Tone::Good, added), ('?', Tone::Faint, compared)]
+    let truncated_groups = [('+', Tone::Good, added_count), ('?', Tone::Faint, compared_count)]
         .into_iter()
         .filter(|(.., total)| *total > limit && limit > 0);
-    let line = |(sign, tone, total): (char, Tone, u64)| {
+    let remainder_line = |(sign, tone, total): (char, Tone, u64)| {
         Line::new(tone, format!("  {sign} and {} more, which -v names", output::number(total - limit)))
     };
-    output::say(&Vec::from_iter(truncated.map(line)))
+    output::say(&Vec::from_iter(truncated_groups.map(remainder_line)))
 }
 
 /// Fetches all rows of the file report of the object at `path`, without printing them.

@@ -42,23 +42,25 @@ pub(crate) async fn run(
     }
 
     // Create the sync, while listening for Ctrl-C and other shutdown signals.
-    let signalled = signals::shutdown_signal()?.shared();
-    // `migrate::report` below listens for Ctrl-C too, and may return because of it before `signalled` is woken. So this
+    let interrupt = signals::shutdown_signal()?.shared();
+    // `migrate::report` below listens for Ctrl-C too, and may return because of it before `interrupt` is woken. So this
     // second listener is polled once after it returns, to find out whether a signal has arrived.
     let signal_probe = signals::shutdown_signal()?;
-    let unanswered = |why: &str| {
+    let no_answer_error = |why: &str| {
         anyhow!("{why} before the hub had answered: `fluvial op list -n {namespace}` shows whether a sync has begun")
     };
     let answer = tokio::select! {
         answer = Box::pin(places::send(client, namespace, &request)) => answer?,
         // After an interrupt, wait a little longer for the answer: the sync cannot be cancelled without its name.
-        () = signalled.clone().then(|()| tokio::time::sleep(ANSWER_TIMEOUT)) => return Err(unanswered("interrupted")),
+        () = interrupt.clone().then(|()| tokio::time::sleep(ANSWER_TIMEOUT)) => {
+            return Err(no_answer_error("interrupted"));
+        }
         () = tokio::time::sleep(start.timeout.unwrap_or(operation::DAY) + wait::GRACE) => {
-            return Err(unanswered("--timeout has passed"));
+            return Err(no_answer_error("--timeout has passed"));
         }
     };
-    let stored = answer.sync.context("the hub has created no sync")?;
-    let name = objects::decode::<DataMigrate>(&stored)?.metadata.name;
+    let stored_sync = answer.sync.context("the hub has created no sync")?;
+    let name = objects::decode::<DataMigrate>(&stored_sync)?.metadata.name;
 
     // The hub does not create a second sync that equals an existing one.
     if answer.existed && sync.follows() {
@@ -66,35 +68,35 @@ pub(crate) async fn run(
         // up to date when the command ends.
         let flag = namespace_flag(namespace, client.default_namespace());
         eprintln!("note: operation {name} follows this source already, until `fluvial op cancel {name}{flag}`");
-        let mut once = Box::new(sync.clone());
-        once.spec.follow = None;
-        once.metadata.name.clear();
-        return Box::pin(run(client, request, &once, start)).await;
+        let mut single_sync = Box::new(sync.clone());
+        single_sync.spec.follow = None;
+        single_sync.metadata.name.clear();
+        return Box::pin(run(client, request, &single_sync, start)).await;
     }
     if answer.existed {
         return match start.output {
             output::Form::Table => {
                 output::say(&[Line::plain(format!("datamigrate.data.fluid.io/{name} does this already"))])
             }
-            form => output::value(&stored, form),
+            form => output::value(&stored_sync, form),
         };
     }
 
     // Report on the new sync, and wait for it unless it repeats.
-    operation::trace_creation(&stored);
-    let created = migrate::Created::new(stored)?;
+    operation::trace_creation(&stored_sync);
+    let created_sync = migrate::Created::new(stored_sync)?;
     let start = StartArgs { wait: sync.repetition().is_none(), ..start.clone() };
     tokio::select! {
         // Check the signal first: `migrate::report` also returns on Ctrl-C, but would leave the sync running.
         biased;
-        () = signalled.clone() => {}
-        outcome = Box::pin(migrate::report(client, &created, &start)) => {
+        () = interrupt.clone() => {}
+        outcome = Box::pin(migrate::report(client, &created_sync, &start)) => {
             if signal_probe.now_or_never().is_none() {
                 return outcome;
             }
         }
     }
-    cancel_interrupted(client, namespace, &name, &created.path).await
+    cancel_interrupted(client, namespace, &name, &created_sync.path).await
 }
 
 /// Cancels the sync `name` at the API path `path` after an interrupt, and waits until it has stopped. Always returns an

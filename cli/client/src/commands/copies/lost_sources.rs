@@ -53,14 +53,14 @@ async fn list_lost_sources(
         None => String::new(),
     };
     let path = format!("/apis/{FLUVIAL_GROUP}/{VERSION}/{scope}lostsources");
-    let mut found = Vec::new();
-    let mut after = None::<String>;
+    let mut lost_sources = Vec::new();
+    let mut cursor = None::<String>;
     loop {
         let query = [
             ("cluster", place.cluster.as_deref()),
             ("cloud", place.cloud.as_deref()),
             ("to", to),
-            ("after", after.as_deref()),
+            ("after", cursor.as_deref()),
         ];
         let url = client::with_query(&path, query.into_iter().filter_map(|(key, value)| Some((key, value?))));
         let page = match client::get(client, &url, JSON).await {
@@ -72,10 +72,10 @@ async fn list_lost_sources(
             page => page.context("listing the datasets; name one namespace with -n if you may not see all")?,
         };
         let page: LostSources = serde_json::from_value(page).context("reading the hub's plan")?;
-        found.extend(page.items);
-        after = page.next;
-        if after.is_none() {
-            return Ok(found);
+        lost_sources.extend(page.items);
+        cursor = page.next;
+        if cursor.is_none() {
+            return Ok(lost_sources);
         }
     }
 }
@@ -92,39 +92,40 @@ pub(crate) async fn run(
     dry_run: bool,
     start: &StartArgs,
 ) -> Result<()> {
-    let lost = list_lost_sources(client, start.namespace.namespace.as_deref(), place, to).await?;
+    let lost_sources = list_lost_sources(client, start.namespace.namespace.as_deref(), place, to).await?;
     let place_name = place.cluster.as_ref().map_or_else(
         || format!("cloud {}", place.cloud.clone().unwrap_or_default()),
         |cluster| format!("cluster {cluster}"),
     );
-    if lost.is_empty() && start.output == output::Form::Table {
+    if lost_sources.is_empty() && start.output == output::Form::Table {
         return output::print(&format!("no dataset has its source in {}", output::plain(&place_name)));
     }
-    print_plan(&lost, start.output)?;
+    print_plan(&lost_sources, start.output)?;
     if dry_run {
         return Ok(());
     }
     // A dataset without a readable copy gets no cutover, and so counts as a failure below.
-    let planned: Vec<_> =
-        lost.iter().filter_map(|item| Some((item, item.successor.as_ref()?.storage.as_str()))).collect();
-    if !place.yes && !planned.is_empty() {
-        confirm(planned.len()).await?;
+    let planned_cutovers: Vec<_> =
+        lost_sources.iter().filter_map(|source| Some((source, source.successor.as_ref()?.storage.as_str()))).collect();
+    if !place.yes && !planned_cutovers.is_empty() {
+        confirm(planned_cutovers.len()).await?;
     }
 
     // Run the cutovers, several at a time, and print the outcome of each as it ends.
-    let cutovers =
-        planned.into_iter().map(|(item, storage)| cut_over(client, item, spec_of(&item.dataset, Some(storage)), start));
+    let cutovers = planned_cutovers
+        .into_iter()
+        .map(|(source, storage)| cut_over(client, source, spec_of(&source.dataset, Some(storage)), start));
     let mut outcomes = futures::stream::iter(cutovers).buffer_unordered(CONCURRENCY);
-    let mut switched = 0;
-    let mut not_lost = 0;
+    let mut switched_count = 0;
+    let mut not_lost_count = 0;
     while let Some(Finished { dataset: name, outcome }) = outcomes.next().await {
         let message = match outcome {
             Ok(Some(message)) => {
-                switched += 1;
+                switched_count += 1;
                 message
             }
             Ok(None) => {
-                not_lost += 1;
+                not_lost_count += 1;
                 "unchanged, as its source can still be listed".to_owned()
             }
             Err(error) => format!("{error:#}"),
@@ -133,12 +134,15 @@ pub(crate) async fn run(
     }
 
     // Sum up. A dataset that neither has a new source nor can still read its old one is a failure.
-    let mut summary =
-        format!("{switched} of {} datasets of {} have a new source", lost.len(), output::plain(&place_name));
-    if not_lost > 0 {
-        summary += &format!("; the sources of {not_lost} are not lost");
+    let mut summary = format!(
+        "{switched_count} of {} datasets of {} have a new source",
+        lost_sources.len(),
+        output::plain(&place_name)
+    );
+    if not_lost_count > 0 {
+        summary += &format!("; the sources of {not_lost_count} are not lost");
     }
-    if switched + not_lost < lost.len() {
+    if switched_count + not_lost_count < lost_sources.len() {
         bail!("{summary}");
     }
     eprintln!("{summary}");
@@ -191,19 +195,20 @@ struct Finished {
 
 /// Runs the cutover of one dataset, and waits for it to end. The outcome is the operation's last message, or `None` if
 /// the source turned out not to be lost.
-async fn cut_over(client: &Client, item: &LostSource, spec: DataMigrateSpec, start: &StartArgs) -> Finished {
-    let mut request = DataMigrate::new(&item.namespace, "", spec);
-    request.metadata.generate_name = format!("{}-", item.dataset);
+async fn cut_over(client: &Client, source: &LostSource, spec: DataMigrateSpec, start: &StartArgs) -> Finished {
+    let mut request = DataMigrate::new(&source.namespace, "", spec);
+    request.metadata.generate_name = format!("{}-", source.dataset);
     request.spec.common.priority = start.priority;
     let timeout = start.timeout.unwrap_or(DAY);
     let outcome = async {
         let name = operation::make(client, &request).await?.name;
-        let ended = migrate::follow(client, &item.namespace, &name, timeout, &mut Progress::silent()).await?.operation;
-        match ended.phase {
-            OperationPhase::Complete => Ok(Some(ended.message)),
-            _ if ended.reason == Reason::SourceNotLost => Ok(None),
-            _ => bail!("{name} failed: {}: {}", ended.reason, ended.message),
+        let final_status =
+            migrate::follow(client, &source.namespace, &name, timeout, &mut Progress::silent()).await?.operation;
+        match final_status.phase {
+            OperationPhase::Complete => Ok(Some(final_status.message)),
+            _ if final_status.reason == Reason::SourceNotLost => Ok(None),
+            _ => bail!("{name} failed: {}: {}", final_status.reason, final_status.message),
         }
     };
-    Finished { dataset: format!("{}/{}", item.namespace, item.dataset), outcome: outcome.await }
+    Finished { dataset: format!("{}/{}", source.namespace, source.dataset), outcome: outcome.await }
 }

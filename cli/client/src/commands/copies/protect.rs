@@ -167,14 +167,14 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
         Box::pin(apply_names(client, namespace, &arguments)).await?
     };
     let is_table = arguments.output == output::Form::Table;
-    let Some(stored) = rule else {
+    let Some(stored_rule) = rule else {
         let plan = plan.context("the hub has answered with neither a rule nor a plan")?;
         plan.warnings.iter().for_each(|line| eprintln!("warning: {}", output::plain(line)));
         return if is_table { show_plan(&plan) } else { output::value(&json!(plan), arguments.output) };
     };
 
     // Report the change, with warnings about what the rule would remove.
-    let rule = objects::decode::<CopyRule>(&stored)?;
+    let rule = objects::decode::<CopyRule>(&stored_rule)?;
     let name = &rule.metadata.name;
     plan.iter().flat_map(loss_warnings).for_each(|line| eprintln!("warning: {line}"));
     let should_wait = arguments.wait || arguments.has_locations();
@@ -183,28 +183,28 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
     }
     if !should_wait {
         plan.iter().flat_map(unmet_reasons).for_each(|line| eprintln!("warning: {line}"));
-        return if is_table { Ok(()) } else { output::value(&stored, arguments.output) };
+        return if is_table { Ok(()) } else { output::value(&stored_rule, arguments.output) };
     }
 
     // Wait until the rule is met, while showing the progress of its syncs. Then sum up the copies.
-    let described = format!("copyrule {name}");
-    let limit = arguments.timeout.unwrap_or(DAY);
+    let rule_label = format!("copyrule {name}");
+    let timeout = arguments.timeout.unwrap_or(DAY);
     let waiting = Box::pin(async {
-        let met = wait_until_met(client, &rule, limit).await?;
-        if arguments.has_locations() { Box::pin(catch_up(client, met, limit)).await } else { Ok(met) }
+        let met_rule = wait_until_met(client, &rule, timeout).await?;
+        if arguments.has_locations() { Box::pin(catch_up(client, met_rule, timeout)).await } else { Ok(met_rule) }
     });
-    let met = tokio::select! {
-        met = interruptible(&described, waiting) => met?,
+    let met_rule = tokio::select! {
+        met_rule = interruptible(&rule_label, waiting) => met_rule?,
         never = Box::pin(show_progress(client, &rule)) => match never {},
     };
     if is_table {
-        output::say(&summary::lines(client, &met).await)?;
+        output::say(&summary::lines(client, &met_rule).await)?;
         if arguments.has_locations() && outcome != "created" {
             eprintln!("note: files that were copied earlier have not been read again; `fluvial verify` checks them");
         }
         Ok(())
     } else {
-        output::value(&met.to_value()?, arguments.output)
+        output::value(&met_rule.to_value()?, arguments.output)
     }
 }
 
@@ -241,34 +241,34 @@ async fn apply_names(client: &Client, namespace: &str, arguments: &Arguments) ->
     let path = objects::path(&CopyRule::INFO, namespace, Some(in_path("rule", &name)?));
 
     // Read the rule, apply the change, and write it back.
-    let mut planned = None;
+    let mut first_plan = None;
     for attempt in 0..ATTEMPTS {
-        let existing = objects::get::<CopyRule>(client, namespace, &name).await?;
-        let old = existing.as_ref().map(|existing| &existing.spec);
-        let mut rule = CopyRule::new(namespace, &name, change.apply_to(old).map_err(anyhow::Error::msg)?);
-        let outcome = outcome(old, &rule.spec).to_owned();
+        let existing_rule = objects::get::<CopyRule>(client, namespace, &name).await?;
+        let old_spec = existing_rule.as_ref().map(|existing_rule| &existing_rule.spec);
+        let mut rule = CopyRule::new(namespace, &name, change.apply_to(old_spec).map_err(anyhow::Error::msg)?);
+        let outcome = outcome(old_spec, &rule.spec).to_owned();
         if arguments.dry_run {
             return Ok(Applied { rule: None, outcome, plan: Some(fetch_plan(client, &path, &rule).await?) });
         }
         if attempt == 0 {
             // The plan is only needed for warnings, so a failure to fetch it is ignored.
-            planned = fetch_plan(client, &path, &rule).await.ok();
+            first_plan = fetch_plan(client, &path, &rule).await.ok();
         }
-        let written = match existing {
-            Some(existing) if existing.spec == rule.spec => Ok(existing.to_value()?),
-            Some(existing) => {
-                rule.metadata = existing.metadata;
+        let write_result = match existing_rule {
+            Some(existing_rule) if existing_rule.spec == rule.spec => Ok(existing_rule.to_value()?),
+            Some(existing_rule) => {
+                rule.metadata = existing_rule.metadata;
                 client::write(client, Method::PUT, &path, Some((JSON, &rule.to_value()?))).await
             }
             None => {
-                let rules = objects::path(&CopyRule::INFO, namespace, None);
-                client::write(client, Method::POST, &rules, Some((JSON, &rule.to_value()?))).await
+                let rules_path = objects::path(&CopyRule::INFO, namespace, None);
+                client::write(client, Method::POST, &rules_path, Some((JSON, &rule.to_value()?))).await
             }
         };
-        match written {
+        match write_result {
             // The hub has updated the rule's status meanwhile, so read the rule again and retry.
             Err(failure) if failure.code() == Some(409) => {}
-            written => return Ok(Applied { rule: Some(written?), outcome, plan: planned }),
+            write_result => return Ok(Applied { rule: Some(write_result?), outcome, plan: first_plan }),
         }
     }
     bail!("rule \"{name}\" keeps changing")
@@ -301,10 +301,10 @@ fn loss_warnings(plan: &RulePlan) -> Vec<String> {
             lines.push(format!("{dataset}: the rule gives up {points}"));
         }
     }
-    let more = lines.len().saturating_sub(NAMED_LOSSES);
+    let omitted_lines = lines.len().saturating_sub(NAMED_LOSSES);
     lines.truncate(NAMED_LOSSES);
-    if more > 0 {
-        lines.push(format!("and {more} more; --dry-run -o json lists them"));
+    if omitted_lines > 0 {
+        lines.push(format!("and {omitted_lines} more; --dry-run -o json lists them"));
     }
     lines.iter().map(|line| output::plain(line)).collect()
 }
@@ -348,8 +348,8 @@ async fn wait_until_met(client: &Client, rule: &CopyRule, limit: Duration) -> Re
             _ => {}
         }
     }
-    let mut reason = WaitReason::patient();
-    let if_met = |rule: Option<CopyRule>| {
+    let mut wait_reason = WaitReason::patient();
+    let rule_if_met = |rule: Option<CopyRule>| {
         let rule = rule.with_context(|| format!("rule \"{name}\" was deleted meanwhile"))?;
         let Some(ready) = ready_condition(&rule) else { return Ok(None) };
         if ready.status == ConditionStatus::True {
@@ -358,10 +358,10 @@ async fn wait_until_met(client: &Client, rule: &CopyRule, limit: Duration) -> Re
         if ready.reason != "Copying" {
             bail!("rule \"{name}\" is not met, and stays in force: {}", output::plain(&ready.message));
         }
-        reason.update(&ready.message);
+        wait_reason.update(&ready.message);
         Ok(None)
     };
-    objects::until(client, namespace, name, limit, &format!("rule \"{name}\""), if_met).await
+    objects::until(client, namespace, name, limit, &format!("rule \"{name}\""), rule_if_met).await
 }
 
 /// Rescans the sources of a rule that is met, and waits until its copies have the files that the scan found.
@@ -377,10 +377,10 @@ async fn catch_up(client: &Client, mut rule: CopyRule, limit: Duration) -> Resul
         }
         let mut scanned_version = None;
         let time_left = || deadline.saturating_duration_since(tokio::time::Instant::now());
-        let mut is_first = true;
-        let caught_up = wait::until(time_left(), async |_| {
+        let mut is_first_check = true;
+        let wait_result = wait::until(time_left(), async |_| {
             // From the second check on, first wait for the rule to be met again. That fails if a sync cannot go on.
-            if !std::mem::take(&mut is_first) {
+            if !std::mem::take(&mut is_first_check) {
                 rule = wait_until_met(client, &rule, time_left()).await?;
             }
             let status = objects::require::<Dataset>(client, namespace, name).await?.status.unwrap_or_default();
@@ -398,13 +398,13 @@ async fn catch_up(client: &Client, mut rule: CopyRule, limit: Duration) -> Resul
                 status.has_current(copy)
                     || status.version_of(&copy.root).is_some_and(|version| version.number >= scanned_version)
             };
-            let current = copies.filter(has_scanned_version);
-            Ok(if current.count() >= rule.spec.copies as usize { Check::Done(()) } else { Check::QUIET })
+            let caught_up_copies = copies.filter(has_scanned_version);
+            Ok(if caught_up_copies.count() >= rule.spec.copies as usize { Check::Done(()) } else { Check::QUIET })
         })
         .await?;
         let scanned_version = scanned_version.unwrap_or_default();
         ensure!(
-            caught_up.is_ok(),
+            wait_result.is_ok(),
             "the copies of {name} lack version {scanned_version} after {limit:?}; the rule stays in force"
         );
     }
@@ -444,14 +444,15 @@ fn show_plan(plan: &RulePlan) -> Result<()> {
     let mut lines = vec![copies_table(plan), String::new()];
     lines.extend(unmet_reasons(plan));
     // Details are shown only for a single dataset; for many they would bury the table.
-    if let [only] = &plan.items[..] {
-        for copy in only.copies.iter().filter(|copy| plan.spec.storages.paths.contains_key(&copy.storage)) {
+    if let [dataset_plan] = &plan.items[..] {
+        for copy in dataset_plan.copies.iter().filter(|copy| plan.spec.storages.paths.contains_key(&copy.storage)) {
             lines.push(output::plain(&format!("the copy in {} is at {}", copy.storage, copy.uri)));
         }
         // If the rule names its Storages, the others were never candidates, so only `-v` says why they were not chosen.
-        let named = &plan.spec.storages.names;
-        let is_candidate = |storage: &String| named.is_empty() || named.contains(storage) || output::is_verbose();
-        for (storage, why) in only.reasons.iter().filter(|(storage, _)| is_candidate(storage)) {
+        let named_storages = &plan.spec.storages.names;
+        let is_candidate =
+            |storage: &String| named_storages.is_empty() || named_storages.contains(storage) || output::is_verbose();
+        for (storage, why) in dataset_plan.reasons.iter().filter(|(storage, _)| is_candidate(storage)) {
             let storage = if storage == "*" { "the other Storages" } else { storage };
             lines.push(output::plain(&format!("not chosen: {storage}: {why}")));
         }
@@ -459,17 +460,17 @@ fn show_plan(plan: &RulePlan) -> Result<()> {
 
     // Say what would be removed, and how long earlier versions are kept.
     lines.extend(loss_warnings(plan));
-    let points: u64 = plan.items.iter().map(|item| item.restore_points).sum();
+    let restore_points: u64 = plan.items.iter().map(|item| item.restore_points).sum();
     lines.push(match plan.keep_seconds {
         0 => "no restore points are kept".to_owned(),
         seconds => format!(
-            "restore points are kept for {}, at the cost of the files that change; there are {points} now",
+            "restore points are kept for {}, at the cost of the files that change; there are {restore_points} now",
             summary::keep_text(seconds)
         ),
     });
 
     // End with the totals. For many datasets, the hub plans only the first ones.
-    let shown = if plan.items.len() as u64 == plan.datasets {
+    let subset_prefix = if plan.items.len() as u64 == plan.datasets {
         String::new()
     } else {
         format!("the first {} of ", plan.items.len())
@@ -479,7 +480,7 @@ fn show_plan(plan: &RulePlan) -> Result<()> {
         (once, monthly) => format!("; cost: {} once, {} a month", cost_text(once), cost_text(monthly)),
     };
     lines.push(format!(
-        "planned only: for {shown}{}, at most {} to copy{costs}",
+        "planned only: for {subset_prefix}{}, at most {} to copy{costs}",
         output::count(plan.datasets, "dataset", "datasets"),
         output::bytes(plan.bytes),
     ));

@@ -137,9 +137,9 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
         Command::Snapshots { name, refresh, namespace, timeout, output, .. } => {
             let mut status = if refresh {
                 let request_id = new_request_id("");
-                let listed =
+                let is_listed =
                     move |status: &BackupRepositoryStatus, request_id: &str| status.list_handled.ends_with(request_id);
-                request_and_wait(&client, &name, LIST_REQUESTED, &request_id, timeout, listed).await?
+                request_and_wait(&client, &name, LIST_REQUESTED, &request_id, timeout, is_listed).await?
             } else {
                 listed_since_last_backup(&client, &name, timeout.min(CATCH_UP)).await?
             };
@@ -153,13 +153,16 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
         Command::Check { name, read_data, timeout } => {
             // The prefix `data-` makes the agent read all data, not only the structure.
             let request_id = new_request_id(if read_data { "data-" } else { "" });
-            let handled = |status: &BackupRepositoryStatus, request_id: &str| status.check_handled == request_id;
-            let status = request_and_wait(&client, &name, CHECK_REQUESTED, &request_id, timeout, handled).await?;
+            let is_handled = |status: &BackupRepositoryStatus, request_id: &str| status.check_handled == request_id;
+            let status = request_and_wait(&client, &name, CHECK_REQUESTED, &request_id, timeout, is_handled).await?;
             let check = status.last_check.unwrap_or_default();
-            if let Some(first) = check.problems.first() {
-                let again = if check.read_data { "check it again with --read-data" } else { "check it again" };
-                let more = more_problems_suffix(&check.problems);
-                bail!("repository \"{name}\" is damaged: {first}{more}; repair it with `restic repair`, and {again}");
+            if let Some(first_problem) = check.problems.first() {
+                let recheck_advice = if check.read_data { "check it again with --read-data" } else { "check it again" };
+                let more_problems = more_problems_suffix(&check.problems);
+                bail!(
+                    "repository \"{name}\" is damaged: {first_problem}{more_problems}; repair it with \
+                     `restic repair`, and {recheck_advice}"
+                );
             }
             output::print(&format!(
                 "{name}: {}, no problems",
@@ -168,12 +171,12 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
         }
         Command::Prune { name, timeout } => {
             let request_id = new_request_id("");
-            let before = get_visible(&client, &name).await?.status.unwrap_or_default().snapshot_count;
-            let handled = |status: &BackupRepositoryStatus, request_id: &str| status.prune_handled == request_id;
-            let status = request_and_wait(&client, &name, PRUNE_REQUESTED, &request_id, timeout, handled).await?;
-            let gone = before.saturating_sub(status.snapshot_count);
-            let left = output::count(status.snapshot_count, "snapshot", "snapshots");
-            output::print(&format!("{name}: {gone} forgotten, {left} left"))
+            let snapshots_before = get_visible(&client, &name).await?.status.unwrap_or_default().snapshot_count;
+            let is_handled = |status: &BackupRepositoryStatus, request_id: &str| status.prune_handled == request_id;
+            let status = request_and_wait(&client, &name, PRUNE_REQUESTED, &request_id, timeout, is_handled).await?;
+            let forgotten_count = snapshots_before.saturating_sub(status.snapshot_count);
+            let remaining_snapshots = output::count(status.snapshot_count, "snapshot", "snapshots");
+            output::print(&format!("{name}: {forgotten_count} forgotten, {remaining_snapshots} left"))
         }
     }
 }
@@ -216,15 +219,16 @@ async fn create(client: &Client, mut arguments: Create) -> Result<()> {
     let options_secret =
         OptionsSecret::new(namespace, format!("{name}-repository-options"), format!("repository.{name}"), secret);
     // The password shares one Secret with the secret options, but the spec refers to it in a field of its own.
-    let (password, encrypt_options): (Vec<_>, Vec<_>) =
-        options_secret.references(true).into_iter().partition(|option| option.name == PASSWORD);
-    let password = password.into_iter().next().context("the repository needs a password")?;
+    let with_namespace = true;
+    let (password_references, encrypt_options): (Vec<_>, Vec<_>) =
+        options_secret.references(with_namespace).into_iter().partition(|option| option.name == PASSWORD);
+    let password_reference = password_references.into_iter().next().context("the repository needs a password")?;
     let spec = BackupRepositorySpec {
         uri,
         cluster: arguments.cluster,
         options: options.plain,
         encrypt_options,
-        password_secret_ref: password.value_from.secret_key_ref,
+        password_secret_ref: password_reference.value_from.secret_key_ref,
         create: true,
         retention: (retention != Retention::default()).then_some(retention),
     };
@@ -240,9 +244,10 @@ async fn create(client: &Client, mut arguments: Create) -> Result<()> {
     }
 
     // Wait until an agent has opened the repository. If it is unusable, delete the object again.
-    let mut waiting = WaitReason::new();
-    let evaluate = |found: Option<BackupRepository>| {
-        let status = found.with_context(|| format!("repository \"{name}\" was deleted"))?.status.unwrap_or_default();
+    let mut wait_reason = WaitReason::new();
+    let status_if_opened = |repository: Option<BackupRepository>| {
+        let status =
+            repository.with_context(|| format!("repository \"{name}\" was deleted"))?.status.unwrap_or_default();
         let ready = status.conditions.iter().find(|condition| condition.kind == "Ready");
         let Some(ready) = ready else { return Ok(None) };
         match ready.status {
@@ -250,13 +255,14 @@ async fn create(client: &Client, mut arguments: Create) -> Result<()> {
             // Any failure but a lock means that the repository is unusable. A lock is temporary, so keep waiting.
             ConditionStatus::False if ready.reason != "Locked" => Err(Unusable(ready.message.clone()).into()),
             _ => {
-                waiting.update(&ready.message);
+                wait_reason.update(&ready.message);
                 Ok(None)
             }
         }
     };
-    let opened = Box::pin(objects::until(client, "", name, arguments.timeout, "opening the repository", evaluate));
-    let status = interruptible(&format!("repository {name}"), opened).await;
+    let until_opened =
+        Box::pin(objects::until(client, "", name, arguments.timeout, "opening the repository", status_if_opened));
+    let status = interruptible(&format!("repository {name}"), until_opened).await;
     let advice = "check --uri, --option endpoint=URL, the keys and the password, or create it anyway with --no-wait";
     let status = Box::pin(crate::commands::objects::delete::undo_if_unusable(client, &created, status, advice)).await?;
     let snapshots = output::count(status.snapshot_count, "snapshot", "snapshots");
@@ -281,35 +287,37 @@ async fn get_visible(client: &Client, name: &str) -> Result<BackupRepository> {
 /// Returns the repository's status once its list of snapshots includes the last finished backup. An agent lists the
 /// repository shortly after each backup.
 ///
-/// If that takes longer than `within`, warns and returns the status as it is.
-async fn listed_since_last_backup(client: &Client, name: &str, within: Duration) -> Result<BackupRepositoryStatus> {
+/// If that takes longer than `timeout`, warns and returns the status as it is.
+async fn listed_since_last_backup(client: &Client, name: &str, timeout: Duration) -> Result<BackupRepositoryStatus> {
     // Find when the last backup into this repository finished.
     let info = &DataBackup::INFO;
-    let everywhere = format!("/apis/{}/{}/{}?visible=true", info.group, info.version, info.plural);
-    let backups = match client::get(client, &everywhere, client::JSON).await {
+    let all_namespaces_path = format!("/apis/{}/{}/{}?visible=true", info.group, info.version, info.plural);
+    let backups = match client::get(client, &all_namespaces_path, client::JSON).await {
         Ok(backups) => backups,
         // If the backups of all namespaces cannot be listed, make do with those of the default one.
         Err(_) => client::get(client, &objects::path(info, client.default_namespace(), None), client::JSON)
             .await
             .unwrap_or_default(),
     };
-    let into_repository =
+    let repository_backups =
         backups["items"].as_array().into_iter().flatten().filter(|backup| backup["spec"]["repository"] == name);
-    let written = into_repository.map(|backup| &backup["status"]).filter(|status| status["snapshot"].is_object());
-    let last_backup =
-        written.filter_map(|status| status["finishedTime"].as_str()?.parse::<jiff::Timestamp>().ok()).max();
+    let statuses_with_snapshot =
+        repository_backups.map(|backup| &backup["status"]).filter(|status| status["snapshot"].is_object());
+    let last_backup_time = statuses_with_snapshot
+        .filter_map(|status| status["finishedTime"].as_str()?.parse::<jiff::Timestamp>().ok())
+        .max();
 
     // Wait for a listing that covers that backup.
     let mut latest_status = None;
-    let listed = wait::until(within, async |_| {
+    let wait_result = wait::until(timeout, async |_| {
         let status = latest_status.insert(get_visible(client, name).await?.status.unwrap_or_default());
         // The id of the last listing has the form `list/GENERATION/TIME/REQUEST`, where `TIME` is the end of the last
         // backup that it covers.
-        let covered = status.list_handled.split('/').nth(2).and_then(|time| time.parse::<jiff::Timestamp>().ok());
-        Ok(if covered >= last_backup { Check::Done(()) } else { Check::QUIET })
+        let covered_until = status.list_handled.split('/').nth(2).and_then(|time| time.parse::<jiff::Timestamp>().ok());
+        Ok(if covered_until >= last_backup_time { Check::Done(()) } else { Check::QUIET })
     })
     .await?;
-    if let Err(why) = listed {
+    if let Err(why) = wait_result {
         ensure!(latest_status.is_some(), "repository \"{name}\" cannot be read{why}");
         eprintln!(
             "warning: the repository has not been listed since the last backup: the newest snapshot may be missing"
@@ -318,28 +326,29 @@ async fn listed_since_last_backup(client: &Client, name: &str, within: Duration)
     Ok(latest_status.unwrap_or_default())
 }
 
-/// Requests work on a repository by setting an annotation, and waits until `handled` says that it is done.
+/// Requests work on a repository by setting an annotation, and waits until `is_handled` says that it is done.
 async fn request_and_wait(
     client: &Client,
     name: &str,
     annotation: &str,
     request_id: &str,
-    within: Duration,
-    handled: impl Fn(&BackupRepositoryStatus, &str) -> bool,
+    timeout: Duration,
+    is_handled: impl Fn(&BackupRepositoryStatus, &str) -> bool,
 ) -> Result<BackupRepositoryStatus> {
     let path = objects::path(&BackupRepository::INFO, "", Some(in_path("repository", name)?));
     let patch: Value = json!({ "metadata": { "annotations": { annotation: request_id } } });
     client::write(client, Method::PATCH, &path, Some((MERGE_PATCH, &patch))).await?;
-    let mut waiting = WaitReason::new();
-    let evaluate = |found: Option<BackupRepository>| {
-        let status = found.with_context(|| format!("repository \"{name}\" was deleted"))?.status.unwrap_or_default();
+    let mut wait_reason = WaitReason::new();
+    let status_if_handled = |repository: Option<BackupRepository>| {
+        let status =
+            repository.with_context(|| format!("repository \"{name}\" was deleted"))?.status.unwrap_or_default();
         if let Some(problem) = status.conditions.iter().find(|condition| condition.status != ConditionStatus::True) {
-            waiting.update(&problem.message);
+            wait_reason.update(&problem.message);
         }
-        Ok(handled(&status, request_id).then_some(status))
+        Ok(is_handled(&status, request_id).then_some(status))
     };
-    let done = Box::pin(objects::until(client, "", name, within, "it", evaluate));
-    let status = interruptible(&format!("repository {name}"), done).await?;
+    let until_handled = Box::pin(objects::until(client, "", name, timeout, "it", status_if_handled));
+    let status = interruptible(&format!("repository {name}"), until_handled).await?;
     let ready = status.conditions.iter().find(|condition| condition.kind == "Ready");
     // Fail if the repository is not ready. Damage is the exception, because the caller reports it in detail.
     if let Some(ready) = ready.filter(|ready| ready.status == ConditionStatus::False && ready.reason != "Damaged") {

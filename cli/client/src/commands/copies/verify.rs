@@ -124,10 +124,10 @@ pub(crate) async fn verify(kubeconfig: Option<PathBuf>, arguments: Verify) -> Re
     request.sources.push(uri);
     let verification = migrate::new(namespace, arguments.apply(DataMigrateSpec::default()), schedule, start);
     request.sync = Some(operation::to_create(&*verification)?);
-    let stored =
+    let stored_verification =
         places::send(&client, namespace, &request).await?.sync.context("the hub has created no verification")?;
-    operation::trace_creation(&stored);
-    Box::pin(migrate::report(&client, &migrate::Created::new(stored)?, start)).await
+    operation::trace_creation(&stored_verification);
+    Box::pin(migrate::report(&client, &migrate::Created::new(stored_verification)?, start)).await
 }
 
 /// Verifies a named dataset's copies and, unless an option applies only to copies, its caches.
@@ -147,12 +147,12 @@ async fn verify_dataset(client: &Client, arguments: &Verify, start: &StartArgs) 
 
     // Verify the copies, unless the dataset has only caches. A failure is returned only after the caches have been
     // reported too.
-    let copies = async {
+    let verify_copies = async {
         let spec = arguments.apply(migrate::spec(dataset, storage.as_deref(), None, MigrateMode::Verify));
         migrate::report(client, &migrate::create(client, spec, schedule, start).await?, start).await
     };
-    let copies = if has_only_caches { Ok(()) } else { Box::pin(copies).await };
-    let Some(caches) = caches else { return copies };
+    let copies_result = if has_only_caches { Ok(()) } else { Box::pin(verify_copies).await };
+    let Some(caches) = caches else { return copies_result };
 
     // Report on the caches. Their lines go to stderr if stdout is for JSON or YAML, or in quiet mode.
     let to_stderr = |line: &str| {
@@ -162,11 +162,12 @@ async fn verify_dataset(client: &Client, arguments: &Verify, start: &StartArgs) 
     let prints_to_stdout = start.output == output::Form::Table && !output::is_quiet();
     let print: fn(&str) -> Result<()> = if prints_to_stdout { output::print } else { to_stderr };
     if !start.wait {
-        return copies.and(to_stderr(
+        return copies_result.and(to_stderr(
             "the caches are being verified: `fluvial get cachelocations -o yaml` will show the results",
         ));
     }
-    copies.and(Box::pin(caches.report(client, start.timeout.unwrap_or(COMPARISON_TIMEOUT), *repair, print)).await)
+    copies_result
+        .and(Box::pin(caches.report(client, start.timeout.unwrap_or(COMPARISON_TIMEOUT), *repair, print)).await)
 }
 
 /// Compares two folders or URIs, and prints the differences. Fails unless the target has every file of the source.
@@ -229,7 +230,7 @@ async fn print_comparison(client: &Client, comparison: &Comparison) -> Result<()
 fn comparison_summary(Comparison { equal, report, .. }: &Comparison) -> String {
     let missing = report.count(FileReason::Missing);
     let different = report.count(FileReason::Different);
-    let others = [
+    let optional_counts = [
         (report.failed.saturating_sub(missing + different), "not compared"),
         (report.left_out, "left out"),
         (report.count(FileReason::Foreign), "only at the target"),
@@ -237,10 +238,10 @@ fn comparison_summary(Comparison { equal, report, .. }: &Comparison) -> String {
     let [equal, different, missing] = [*equal, different, missing].map(output::number);
     let mut text = format!("{equal} equal, {different} different, {missing} missing");
     text.extend(
-        others
+        optional_counts
             .iter()
             .filter(|(count, _)| *count > 0)
-            .map(|(count, what)| format!(", {} {what}", output::number(*count))),
+            .map(|(count, label)| format!(", {} {label}", output::number(*count))),
     );
     text
 }

@@ -213,29 +213,30 @@ async fn run_create(kubeconfig: Option<PathBuf>, arguments: Create) -> Result<()
     // Create the dataset. If the name is taken, the error says how to change or delete the existing one.
     let client = client::connect(kubeconfig).await?;
     let namespace = arguments.namespace.of(&client);
-    let named = format!("{} -n {namespace}", request.name);
+    let name_arguments = format!("{} -n {namespace}", request.name);
     let advice = format!(
-        "change it with `fluvial dataset set-source {named} --source URI`, or run `fluvial dataset delete \
-                 {named}` first"
+        "change it with `fluvial dataset set-source {name_arguments} --source URI`, or run `fluvial dataset delete \
+                 {name_arguments}` first"
     );
-    let made = create(&client, namespace, request).await;
-    let made = made.map_err(|error| client::advise_if_exists(error, &advice))?;
-    let name = &made.metadata.name;
-    let created = format!("dataset.data.fluid.io/{name} created");
+    let creation = create(&client, namespace, request).await;
+    let dataset = creation.map_err(|error| client::advise_if_exists(error, &advice))?;
+    let name = &dataset.metadata.name;
+    let created_message = format!("dataset.data.fluid.io/{name} created");
     if !arguments.wait {
-        return arguments.print.print(&created, &made);
+        return arguments.print.print(&created_message, &dataset);
     }
 
     // Wait for the first scan, and print its totals.
-    let scanned = wait_for_scan(&client, namespace, name, arguments.timeout, "").await;
+    let any_scan_request = "";
+    let scan_result = wait_for_scan(&client, namespace, name, arguments.timeout, any_scan_request).await;
     let advice = "correct the command and run it again, or create it anyway without --wait";
-    let scanned = Box::pin(delete::undo_if_unusable(&client, &made, scanned, advice)).await?;
+    let scanned_status = Box::pin(delete::undo_if_unusable(&client, &dataset, scan_result, advice)).await?;
     if !arguments.print.is_object() {
-        output::print(&created)?;
+        output::print(&created_message)?;
     }
-    let made = Dataset { status: Some(scanned.clone()), ..made.clone() };
-    warn_if_only_links(&made, &scanned);
-    arguments.print.print(&totals(name, &scanned), &made)
+    let dataset = Dataset { status: Some(scanned_status.clone()), ..dataset.clone() };
+    warn_if_only_links(&dataset, &scanned_status);
+    arguments.print.print(&totals(name, &scanned_status), &dataset)
 }
 
 /// Runs `fluvial dataset rescan`: requests a scan and, unless `--no-wait` is given, waits for it and says whether it
@@ -247,16 +248,16 @@ async fn rescan(client: &Client, arguments: Rescan) -> Result<()> {
     if no_wait {
         return output::print(&format!("dataset.data.fluid.io/{name} is listed again"));
     }
-    let before = before.status.unwrap_or_default();
-    let after = wait_for_scan(client, namespace, &name, timeout, &request).await?;
-    let root = after.root.as_deref().unwrap_or_default();
-    let changed = match after.version {
-        number if after.rollback.is_some() => format!("; it stays rolled back to version {number}"),
-        _ if before.root == after.root => "; nothing changed".to_owned(),
-        number if before.version_numbered(number).is_some() => format!("; version {number} again"),
+    let old_status = before.status.unwrap_or_default();
+    let new_status = wait_for_scan(client, namespace, &name, timeout, &request).await?;
+    let root = new_status.root.as_deref().unwrap_or_default();
+    let change_note = match new_status.version {
+        number if new_status.rollback.is_some() => format!("; it stays rolled back to version {number}"),
+        _ if old_status.root == new_status.root => "; nothing changed".to_owned(),
+        number if old_status.version_numbered(number).is_some() => format!("; version {number} again"),
         number => format!("; a new version: {number}, root {root:.12}"),
     };
-    output::print(&format!("{}{changed}", totals(&name, &after)))?;
+    output::print(&format!("{}{change_note}", totals(&name, &new_status)))?;
     if digests { Box::pin(wait_for_digests(client, namespace, &name, timeout, &request)).await } else { Ok(()) }
 }
 
@@ -304,7 +305,8 @@ pub(crate) async fn create(client: &Client, namespace: &str, request: CreatePara
     let all_local = mounts.iter().all(is_local);
     for mount in mounts.iter_mut().filter(|mount| all_local || !is_local(mount)) {
         mount.options.clone_from(&options.plain);
-        mount.encrypt_options = secret.references(false);
+        let with_namespace = false;
+        mount.encrypt_options = secret.references(with_namespace);
     }
     let mut dataset = Dataset::new(namespace, &name, DatasetSpec { mounts, access_modes, ..DatasetSpec::default() });
     dataset.metadata.labels = labels;

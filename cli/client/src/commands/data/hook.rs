@@ -43,19 +43,19 @@ pub struct Create {
 /// Creates a `SourceHook` with a random token, and prints the hook's URLs and the token.
 pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result<()> {
     let Command::Create(Create { name, namespace, ca_file, print }) = command;
-    let path = client::kubeconfig(kubeconfig.clone())?;
+    let kubeconfig_path = client::kubeconfig(kubeconfig.clone())?;
     let client = client::connect(kubeconfig).await?;
     let namespace = namespace.of(&client);
     in_path("namespace", namespace)?;
     in_path("hook", &name)?;
-    let HubEndpoint { server, ca } = hub(&path)?;
+    let HubEndpoint { server, ca } = hub(&kubeconfig_path)?;
 
     // Store a random token in a Secret, and create the hook that refers to it.
     let token: SecretString = URL_SAFE_NO_PAD.encode(rand::random::<[u8; TOKEN_BYTES]>()).into();
     let values = BTreeMap::from([(KEY.to_owned(), token.clone())]);
-    let secret = format!("{name}-hook-token");
-    let options_secret = OptionsSecret::new(namespace, secret.clone(), format!("sourcehook.{name}"), values);
-    let reference = SecretKeySelector { name: secret, key: KEY.to_owned(), ..Default::default() };
+    let secret_name = format!("{name}-hook-token");
+    let options_secret = OptionsSecret::new(namespace, secret_name.clone(), format!("sourcehook.{name}"), values);
+    let reference = SecretKeySelector { name: secret_name, key: KEY.to_owned(), ..Default::default() };
     let hook = SourceHook::new(namespace, &name, SourceHookSpec { token_secret_ref: reference });
     let hook = hook.to_value().context("writing the hook as JSON")?;
     options::create_with(&client, &objects::path(&SourceHook::INFO, namespace, None), &hook, &options_secret).await?;
@@ -65,8 +65,9 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
         std::fs::write(&file, ca).with_context(|| format!("writing {}", file.display()))?;
     }
     let hook_path = objects::path(&SourceHook::INFO, namespace, Some(&name));
-    let [url, events] = ["notifications", "events"].map(|what| format!("{server}{hook_path}/{what}"));
-    let answer = json!({ "url": url, "events": events, "token": token.expose_secret() });
+    let [notifications_url, events_url] =
+        ["notifications", "events"].map(|endpoint| format!("{server}{hook_path}/{endpoint}"));
+    let answer = json!({ "url": notifications_url, "events": events_url, "token": token.expose_secret() });
     let line = answer.to_string();
     print.print_value(&line, &format!("sourcehook.fluvial.io/{name}"), || Ok(answer))
 }

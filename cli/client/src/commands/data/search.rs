@@ -57,24 +57,24 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
         }
         answer => answer?,
     };
-    let rows = |list: &str| answer[list].as_array().map_or(&[][..], Vec::as_slice);
-    for (more, what) in [("moreDatasets", "datasets"), ("moreFiles", "files")] {
-        if answer[more] == true {
-            eprintln!("more {what} match than the {limit} shown: raise --limit, or search for a longer text");
+    let rows_of = |list: &str| answer[list].as_array().map_or(&[][..], Vec::as_slice);
+    for (truncation_flag, noun) in [("moreDatasets", "datasets"), ("moreFiles", "files")] {
+        if answer[truncation_flag] == true {
+            eprintln!("more {noun} match than the {limit} shown: raise --limit, or search for a longer text");
         }
     }
-    rows("warnings").iter().for_each(|warning| eprintln!("warning: {}", output::cell(warning)));
+    rows_of("warnings").iter().for_each(|warning| eprintln!("warning: {}", output::cell(warning)));
     if arguments.output != output::Form::Table {
-        return output::value(&json!({ "datasets": rows("datasets"), "files": rows("files") }), arguments.output);
+        return output::value(&json!({ "datasets": rows_of("datasets"), "files": rows_of("files") }), arguments.output);
     }
-    print_table(rows("datasets"), &["namespace", "name", "files", "size", "matches"], &[2, 3])?;
+    print_table(rows_of("datasets"), &["namespace", "name", "files", "size", "matches"], &[2, 3])?;
     // Say so if nothing matched, and put a blank line between two tables.
-    match (rows("datasets").is_empty(), rows("files").is_empty()) {
+    match (rows_of("datasets").is_empty(), rows_of("files").is_empty()) {
         (true, true) => eprintln!("nothing matches \"{}\"", output::plain(&text)),
         (false, false) => output::print("\n")?,
         _ => {}
     }
-    print_table(rows("files"), &["namespace", "dataset", "version", "size", "path"], &[2, 3])
+    print_table(rows_of("files"), &["namespace", "dataset", "version", "size", "path"], &[2, 3])
 }
 
 /// Describes which fields of a dataset matched. If only the name did, the dataset's description is added.

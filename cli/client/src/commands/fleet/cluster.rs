@@ -76,8 +76,8 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
     let client = client::connect(kubeconfig).await?;
     match command {
         Command::List { selector, output } => {
-            let which = ObjectFilter { labels: selector.as_deref(), ..ObjectFilter::default() };
-            get::one_kind(&client, "clusters", which, output).await
+            let filter = ObjectFilter { labels: selector.as_deref(), ..ObjectFilter::default() };
+            get::one_kind(&client, "clusters", filter, output).await
         }
         Command::Get { name, output } => {
             get::one_kind(&client, "clusters", ObjectFilter { name: Some(&name), ..ObjectFilter::default() }, output)
@@ -100,10 +100,11 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
                 Target { kind: "cluster", namespace: "", name: &arguments.name, path: &path(&arguments.name)? };
             // First deal with the copies in the cluster, as the command's options say.
             arguments.copies.apply(&client, target, arguments.timeout).await?;
-            let within = (!arguments.no_wait).then_some(arguments.timeout);
-            remove(&client, &arguments.name, arguments.copies, within, &mut |line| eprintln!("{line}")).await?;
-            let done = if arguments.no_wait { "is being removed" } else { "is removed: its certificates are revoked" };
-            output::print(&format!("cluster \"{}\" {done}", arguments.name))
+            let wait_timeout = (!arguments.no_wait).then_some(arguments.timeout);
+            remove(&client, &arguments.name, arguments.copies, wait_timeout, &mut |line| eprintln!("{line}")).await?;
+            let outcome_text =
+                if arguments.no_wait { "is being removed" } else { "is removed: its certificates are revoked" };
+            output::print(&format!("cluster \"{}\" {outcome_text}", arguments.name))
         }
     }
 }
@@ -162,8 +163,8 @@ async fn list<R: Resource>(client: &Client, path: &str) -> Result<Vec<R>> {
     items.map(objects::decode).collect()
 }
 
-/// Removes a cluster and, if `within` is set, waits that long until it is gone. Reports to `on_progress` which caches
-/// are removed and which Storages remain.
+/// Removes a cluster and, if `wait_timeout` is set, waits that long until it is gone. Reports to `on_progress` which
+/// caches are removed and which Storages remain.
 ///
 /// # Errors
 /// If an API call fails, or on timeout, in which case the removal continues.
@@ -171,23 +172,26 @@ pub(crate) async fn remove(
     client: &Client,
     name: &str,
     copies: CopyOptions,
-    within: Option<Duration>,
+    wait_timeout: Option<Duration>,
     on_progress: &mut impl FnMut(&str),
 ) -> Result<()> {
     // Before the deletion, note the cluster's caches and Storages for the messages below.
     let path = path(name)?;
-    let all =
+    let caches_path =
         format!("/apis/{}/{}/{}", CacheLocation::INFO.group, CacheLocation::INFO.version, CacheLocation::INFO.plural);
-    let caches: Vec<CacheLocation> = list(client, &all).await?;
+    let caches: Vec<CacheLocation> = list(client, &caches_path).await?;
     let caches: Vec<_> = caches.into_iter().filter(|location| location.spec.cluster == name).collect();
     let storages: Vec<Storage> = list(client, &objects::path(&Storage::INFO, "", None)).await?;
-    let storages: Vec<String> =
-        storages.into_iter().filter(|s| s.spec.cluster == name).map(|s| s.metadata.name).collect();
-    let left = delete(client, &copies.guarded(&path)).await?;
+    let storages: Vec<String> = storages
+        .into_iter()
+        .filter(|storage| storage.spec.cluster == name)
+        .map(|storage| storage.metadata.name)
+        .collect();
+    let terminating_cluster = delete(client, &copies.guarded(&path)).await?;
     if !caches.is_empty() {
         let bytes = caches.iter().filter_map(|cache| cache.status.as_ref()).map(|status| status.cached_bytes).sum();
-        let many = output::count(caches.len() as u64, "cache", "caches");
-        on_progress(&format!("removing {many} in \"{name}\" ({})", output::bytes(bytes)));
+        let cache_count = output::count(caches.len() as u64, "cache", "caches");
+        on_progress(&format!("removing {cache_count} in \"{name}\" ({})", output::bytes(bytes)));
     }
     if !storages.is_empty() {
         on_progress(&format!(
@@ -195,7 +199,7 @@ pub(crate) async fn remove(
             storages.join(", ")
         ));
     }
-    // `left` is the Cluster object if its deletion is still under way.
-    let (Some(left), Some(within)) = (left, within) else { return Ok(()) };
-    gone(client, &path, &left, within).await.with_context(|| format!("cluster \"{name}\""))
+    // There is nothing to wait for if the Cluster object is gone already.
+    let (Some(terminating_cluster), Some(wait_timeout)) = (terminating_cluster, wait_timeout) else { return Ok(()) };
+    gone(client, &path, &terminating_cluster, wait_timeout).await.with_context(|| format!("cluster \"{name}\""))
 }

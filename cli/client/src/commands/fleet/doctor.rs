@@ -45,11 +45,11 @@ pub struct Arguments {
 
 /// Runs all checks and prints the findings, the gravest first. Fails if any finding is an error.
 pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Result<()> {
-    let certificate = identities::own_certificate(kubeconfig.clone());
-    let is_expired = certificate.as_ref().is_some_and(|finding| finding.severity == Severity::Error);
+    let certificate_finding = identities::own_certificate(kubeconfig.clone());
+    let is_expired = certificate_finding.as_ref().is_some_and(|finding| finding.severity == Severity::Error);
     let client = client::connect(kubeconfig).await;
     let mut examination = Examination::default();
-    examination.findings.extend(certificate);
+    examination.findings.extend(certificate_finding);
     match &client {
         Ok(client) => examine(client, &arguments.cluster, &mut examination).await,
         // The finding about the certificate already explains why the connection failed.
@@ -64,8 +64,8 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
         eprintln!("wrote {}", file.display());
     }
     let Examination { findings, checked, .. } = &examination;
-    let count = |severity| findings.iter().filter(|finding| finding.severity == severity).count() as u64;
-    let errors = output::count(count(Severity::Error), "error", "errors");
+    let count_findings = |severity| findings.iter().filter(|finding| finding.severity == severity).count() as u64;
+    let errors = output::count(count_findings(Severity::Error), "error", "errors");
     if arguments.output == output::Form::Table {
         output::print(&findings_text(findings))?;
         output::print(&format!(
@@ -73,18 +73,18 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
             output::count(checked.hubs, "hub", "hubs"),
             output::count(checked.agents, "agent", "agents"),
             output::count(checked.nodes, "further node", "further nodes"),
-            output::count(count(Severity::Warning), "warning", "warnings"),
+            output::count(count_findings(Severity::Warning), "warning", "warnings"),
         ))?;
     } else {
         output::value(&json!({ "findings": findings, "checked": checked }), arguments.output)?;
     }
-    ensure!(count(Severity::Error) == 0, "found {errors}");
+    ensure!(count_findings(Severity::Error) == 0, "found {errors}");
     Ok(())
 }
 
-/// Collects the findings about the hubs and clusters. Unless `only` names some clusters, also checks grants, keys,
-/// Secrets and data.
-async fn examine(client: &Client, only: &[String], examination: &mut Examination) {
+/// Collects the findings about the hubs and clusters. Unless `selected_clusters` names some clusters, also checks
+/// grants, keys, Secrets and data.
+async fn examine(client: &Client, selected_clusters: &[String], examination: &mut Examination) {
     match hubs::details(client).await {
         Ok(hubs) => examination.hubs(hubs, Timestamp::now()),
         Err(failure) if failure.code() == Some(403) => {
@@ -93,35 +93,39 @@ async fn examine(client: &Client, only: &[String], examination: &mut Examination
         Err(failure) => examination.unchecked(Severity::Error, "hubs", failure.to_string(), NEEDS_ROLE),
     }
 
-    // List the clusters to check, and report the names in `only` that do not exist.
-    let listed = async {
+    // List the clusters to check, and report the names in `selected_clusters` that do not exist.
+    let list_clusters = async {
         let rows = query::ask(client, "select name, state from clusters order by name", query::Form::Json, "stale");
         serde_json::from_slice::<Vec<Value>>(&rows.await?).context("reading the hub's response")
     };
-    let mut clusters = listed.await.unwrap_or_else(|error| {
+    let mut clusters = list_clusters.await.unwrap_or_else(|error| {
         examination.unchecked(Severity::Error, "clusters", format!("{error:#}"), NEEDS_ROLE);
         Vec::new()
     });
-    clusters.retain(|cluster| only.is_empty() || only.iter().any(|name| cluster["name"] == name.as_str()));
-    for name in only.iter().filter(|name| !clusters.iter().any(|cluster| cluster["name"] == name.as_str())) {
+    clusters.retain(|cluster| {
+        selected_clusters.is_empty() || selected_clusters.iter().any(|name| cluster["name"] == name.as_str())
+    });
+    for name in selected_clusters.iter().filter(|name| !clusters.iter().any(|cluster| cluster["name"] == name.as_str()))
+    {
         let problem = "there is no such cluster".to_owned();
         examination.unchecked(Severity::Error, &format!("cluster {name}"), problem, "see `fluvial cluster list`");
     }
 
     // Ask each cluster for its health, several at a time.
-    let ask = async |cluster: Value| {
+    let fetch_health = async |cluster: Value| {
         let name = output::cell(&cluster["name"]);
         let state = output::cell(&cluster["state"]);
         let health = client::get(client, &format!("/apis/fluvial.io/v1alpha1/clusters/{name}/health"), JSON).await;
         (name, state, health.unwrap_or_else(|failure| json!({ "problem": failure.to_string() })))
     };
-    let mut answers = futures::stream::iter(clusters).map(|cluster| Box::pin(ask(cluster))).buffered(CONCURRENCY);
+    let mut answers =
+        futures::stream::iter(clusters).map(|cluster| Box::pin(fetch_health(cluster))).buffered(CONCURRENCY);
     while let Some((name, state, health)) = answers.next().await {
         examination.findings.extend(identities::second_agent(&name, &health));
         examination.findings.extend(routes::findings(&name, &health));
         examination.cluster(&name, &state, health);
     }
-    if only.is_empty() {
+    if selected_clusters.is_empty() {
         examine_objects(client, examination).await;
     }
 }
@@ -157,11 +161,11 @@ fn findings_text(findings: &[Finding]) -> String {
             None => groups.push((finding, vec![&finding.subject])),
         }
     }
-    let show = |(finding, subjects): (&Finding, Vec<&str>)| {
+    let format_group = |(finding, subjects): (&Finding, Vec<&str>)| {
         let more = subjects.len().checked_sub(NAMED).filter(|more| *more > 0).map(|more| format!(" and {more} more"));
         let subjects = subjects[..subjects.len().min(NAMED)].join(", ") + &more.unwrap_or_default();
         let line = output::plain(&format!("{subjects}: {}", finding.problem));
         format!("{:<8} {line}\n         {}\n", output::cell(&json!(finding.severity)), output::plain(&finding.advice))
     };
-    groups.into_iter().map(show).collect()
+    groups.into_iter().map(format_group).collect()
 }

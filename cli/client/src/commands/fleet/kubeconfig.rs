@@ -71,8 +71,8 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
         client::write_private(&target, &with_server(&text, &server)?)?;
         return output::print(&format!("{} now points at {server}", target.display()));
     }
-    let known = fluvial_kube::read_kubeconfig(&path).map(|file| KnownHubs::of(&file)).unwrap_or_default();
-    let text = known.listed_in(&text)?;
+    let known_hubs = fluvial_kube::read_kubeconfig(&path).map(|file| KnownHubs::of(&file)).unwrap_or_default();
+    let text = known_hubs.listed_in(&text)?;
     match arguments.output {
         Some(copy) => client::write_private(&copy, &text),
         None => output::print(&text),

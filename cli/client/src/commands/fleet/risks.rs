@@ -133,15 +133,15 @@ pub(crate) async fn last_successes(client: &Client, sees_hubs: bool, consistency
     if sees_hubs {
         queries.push(("hubSnapshot", "hub snapshot", attention::LAST_HUB_SNAPSHOT));
     }
-    let mut found = Vec::new();
+    let mut successes = Vec::new();
     for (key, what, sql) in queries {
         if let Some(rows) = if_known(client, sql, consistency).await? {
-            found.push(LastSuccess {
+            successes.push(LastSuccess {
                 key,
                 what,
                 time: rows.first().and_then(|row| row["time"].as_str()?.parse().ok()),
             });
         }
     }
-    Ok(found)
+    Ok(successes)
 }

@@ -170,14 +170,14 @@ async fn gather(
         wait_for_hubs(&kubeconfig, arguments.hubs.unwrap_or(0), arguments.timeout).await?;
     }
     let client = client::connect(kubeconfig.clone()).await?;
-    let list = hub_list(&client).await?;
-    let hubs = hub_rows(&list, &kubeconfig).await;
+    let hub_listing = hub_list(&client).await?;
+    let hubs = hub_rows(&hub_listing, &kubeconfig).await;
     let is_for_people = arguments.output == output::Form::Table;
     let sees_hubs = !hubs.is_empty();
-    let mut add =
+    let mut add_section =
         |key, title, rows, advice: &str| sections.push(Section { key, title, rows, advice: advice.to_owned() });
-    add("hubs", "Hubs", hubs, "");
-    add("disks", "Hubs that are low on space", low_disks(&list), "");
+    add_section("hubs", "Hubs", hubs, "");
+    add_section("disks", "Hubs that are low on space", low_disks(&hub_listing), "");
 
     // Add the sections about data, work and clusters.
     let copies = risks::if_known(&client, COPIES, CONSISTENCY).await?.unwrap_or_default();
@@ -186,7 +186,7 @@ async fn gather(
     } else {
         ""
     };
-    add("copies", "Copies", copies, copies_advice);
+    add_section("copies", "Copies", copies, copies_advice);
     for (key, title, sql) in SECTIONS {
         let rows = section_rows(&client, key, sql, is_for_people).await?;
         let advice = if key == "failed" {
@@ -194,21 +194,26 @@ async fn gather(
         } else {
             ""
         };
-        add(key, title, rows, advice);
+        add_section(key, title, rows, advice);
     }
-    add("approvals", "Clusters that wait for `fluvial cluster approve`", super::cluster::waiting(&client).await?, "");
-    add("repositories", "Repositories that cannot be used", broken_repositories(&client).await?, "");
+    add_section(
+        "approvals",
+        "Clusters that wait for `fluvial cluster approve`",
+        super::cluster::waiting(&client).await?,
+        "",
+    );
+    add_section("repositories", "Repositories that cannot be used", broken_repositories(&client).await?, "");
 
     // Add a section for each kind of risk, with its advice.
     for risk in risks::lists() {
         let sql = if is_for_people { risk.sql_for_people() } else { risk.sql.clone() };
         let rows = risks::if_known(&client, &sql, CONSISTENCY).await?.unwrap_or_default();
-        let all = if rows.len() > MAX_ROWS {
+        let list_all_hint = if rows.len() > MAX_ROWS {
             format!("\nTo list all: fluvial query \"{}\"", risk.sql)
         } else {
             String::new()
         };
-        add(risk.key, risk.title, rows, &format!("What to do: {}.{all}", risk.advice));
+        add_section(risk.key, risk.title, rows, &format!("What to do: {}.{list_all_hint}", risk.advice));
     }
     risks::last_successes(&client, sees_hubs, CONSISTENCY).await
 }

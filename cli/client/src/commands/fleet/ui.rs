@@ -36,28 +36,30 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, Arguments { no_browser, por
         TcpListener::bind((Ipv4Addr::LOCALHOST, port)).await.with_context(|| format!("listening on port {port}"))?;
     let address = listener.local_addr().context("finding the port")?;
     let link = |code: &str| format!("http://{address}/ui/#code={code}");
-    // The proxy replaces the sign-in code each time that it is used, and `codes` receives the new one.
-    let (code, mut codes) = watch::channel(proxy::random_secret());
+    // The proxy replaces the sign-in code each time that it is used, and `code_updates` receives the new one.
+    let (code_sender, mut code_updates) = watch::channel(proxy::random_secret());
     let stop = shutdown_signal()?;
 
-    let first = link(&codes.borrow_and_update());
-    output::print(&first)?;
+    let first_link = link(&code_updates.borrow_and_update());
+    output::print(&first_link)?;
     eprintln!("This link works once. The page has your rights until you press Ctrl-C.");
     let browse = async {
-        if !no_browser && let Err(error) = open(&first).await {
+        if !no_browser && let Err(error) = open(&first_link).await {
             eprintln!("warning: {error:#}; open the link yourself");
         }
         std::future::pending().await
     };
     let print_links = async {
         loop {
-            codes.changed().await?;
+            code_updates.changed().await?;
             eprintln!("A browser has signed in. The link for another one:");
-            output::print(&link(&codes.borrow_and_update()))?;
+            output::print(&link(&code_updates.borrow_and_update()))?;
         }
     };
     tokio::select! {
-        served = axum::serve(listener, proxy::router(client, code)).into_future() => served.context("serving the page"),
+        served = axum::serve(listener, proxy::router(client, code_sender)).into_future() => {
+            served.context("serving the page")
+        }
         never = browse => never,
         failed = print_links => failed,
         () = stop => Ok(()),

@@ -75,21 +75,8 @@ pub(super) async fn show(
             bail!("{}: {}", status.operation.reason, status.operation.message);
         }
     };
-    // JSON and YAML get the plan, extended by the parts of the status that apply.
     if form != output::Form::Table {
-        let mut document = serde_json::to_value(plan).context("writing the plan")?;
-        document["changes"] = json!(status.changes);
-        document["report"] = json!(status.operation.report);
-        document["message"] = json!(status.operation.message);
-        if request.spec.relocate_tables {
-            document["tables"] = json!(status.tables);
-        }
-        if !status.warnings.is_empty() {
-            document["warnings"] = json!(status.warnings);
-        }
-        if request.fans_out() {
-            document["targets"] = json!(status.targets);
-        }
+        let mut document = plan_document(plan, request, status)?;
         if output::is_verbose() && status.operation.report.is_some() {
             document["rows"] = report::rows(client, &origin.path(name)?).await?.into();
         }
@@ -101,14 +88,14 @@ pub(super) async fn show(
     }
     // With several targets, each gets its own section, and the totals follow.
     for target in &status.targets {
-        let after = target.after.as_ref().map(|after| format!(", after {after}")).unwrap_or_default();
-        if output::is_verbose() || !after.is_empty() {
-            output::say(&[Line::fact("Target", &format!("{}{after}", target.storage))])?;
+        let after_clause = target.after.as_ref().map(|after| format!(", after {after}")).unwrap_or_default();
+        if output::is_verbose() || !after_clause.is_empty() {
+            output::say(&[Line::fact("Target", &format!("{}{after_clause}", target.storage))])?;
         }
         if let Some(name) = &target.operation {
-            let part = origin.part(client, name).await?.status.unwrap_or_default();
-            show_target(client, origin, name, request, &part).await?;
-            output::say(&remarks(&part))?;
+            let part_status = origin.part(client, name).await?.status.unwrap_or_default();
+            show_target(client, origin, name, request, &part_status).await?;
+            output::say(&remarks(&part_status))?;
         } else if let Some(plan) = &target.plan {
             output::say(&[vec![changes_sentence(plan, target.changes, None)], details(plan)].concat())?;
         }
@@ -117,6 +104,24 @@ pub(super) async fn show(
         output::say(&[vec![Line::plain("All targets:")], totals(plan)].concat())?;
     }
     output::say(&conclusion(status))
+}
+
+/// The result of a dry run for JSON or YAML output: the plan, extended by the parts of the status that apply.
+fn plan_document(plan: &MigratePlan, request: &DataMigrate, status: &DataMigrateStatus) -> Result<serde_json::Value> {
+    let mut document = serde_json::to_value(plan).context("writing the plan")?;
+    document["changes"] = json!(status.changes);
+    document["report"] = json!(status.operation.report);
+    document["message"] = json!(status.operation.message);
+    if request.spec.relocate_tables {
+        document["tables"] = json!(status.tables);
+    }
+    if !status.warnings.is_empty() {
+        document["warnings"] = json!(status.warnings);
+    }
+    if request.fans_out() {
+        document["targets"] = json!(status.targets);
+    }
+    Ok(document)
 }
 
 /// Prints the plan for one target: the files that would change, those that would still differ, warnings, and the route
@@ -130,18 +135,24 @@ async fn show_target(
 ) -> Result<()> {
     let plan = status.plan.as_ref().context("the hub's response has no plan")?;
     // A first migration adds every file, so the added files are not listed one by one.
-    let is_first =
+    let is_first_copy =
         request.spec.mode.makes_new_copy() && status.changes.is_none_or(|changes| changes.previous_files == 0);
     let mut lines = vec![changes_sentence(plan, status.changes, status.operation.report.as_ref())];
-    if let Some(files) = &status.operation.report {
+    if let Some(file_report) = &status.operation.report {
         let path = origin.path(name)?;
-        let max_added = if output::is_verbose() { u64::MAX } else { NAMED_ADDITIONS * u64::from(!is_first) };
+        let max_added = if output::is_verbose() {
+            u64::MAX
+        } else if is_first_copy {
+            0
+        } else {
+            NAMED_ADDITIONS
+        };
         report::print_changes(client, &path, max_added).await?;
         if output::is_verbose() {
             let is_difference = |reason: &str| FileReason::named(reason).is_none_or(FileReason::is_difference);
             report::print_lines(client, &path, is_difference).await?;
         }
-        let (causes, _) = outcome::causes(&[files], usize::MAX);
+        let (causes, _) = outcome::causes(&[file_report], usize::MAX);
         if !causes.is_empty() {
             lines.push(Line::new(Tone::Warning, "The copy would still differ from the source:"));
         }
@@ -163,7 +174,7 @@ fn changes_sentence(plan: &MigratePlan, changes: Option<Changes>, report: Option
         let files = output::count(plan.files, "file", "files");
         return Line::plain(format!("Would copy up to {files} ({}) to {target}.", output::bytes(plan.bytes)));
     };
-    let steps = [
+    let counts = [
         ("add", changes.added),
         ("change", changes.changed),
         ("rename", changes.renamed),
@@ -171,22 +182,23 @@ fn changes_sentence(plan: &MigratePlan, changes: Option<Changes>, report: Option
         ("compare", changes.compared),
     ];
     // Only the first step names the unit, as in "add 2 files and remove 1".
-    let step = |(index, (verb, files)): (usize, (&str, u64))| match index {
+    let format_step = |(index, (verb, files)): (usize, (&str, u64))| match index {
         0 => format!("{verb} {}", output::count(files, "file", "files")),
         _ => format!("{verb} {}", output::number(files)),
     };
-    let mut steps: Vec<String> = steps.into_iter().filter(|(_, files)| *files > 0).enumerate().map(step).collect();
-    let Some(last) = steps.pop() else {
+    let mut steps: Vec<String> =
+        counts.into_iter().filter(|(_, files)| *files > 0).enumerate().map(format_step).collect();
+    let Some(last_step) = steps.pop() else {
         // No file would change. Directories may, because the report names them although they are not counted as files.
-        let names_any =
+        let changes_directories =
             report.is_some_and(|report| report.count(FileReason::Added) + report.count(FileReason::Removed) > 0);
-        let what = if names_any { "only directories" } else { "nothing" };
+        let what = if changes_directories { "only directories" } else { "nothing" };
         return Line::plain(format!("Would change {what} in {target}."));
     };
-    let steps = if steps.is_empty() { last } else { format!("{} and {last}", steps.join(", ")) };
+    let steps_text = if steps.is_empty() { last_step } else { format!("{} and {last_step}", steps.join(", ")) };
     let size = if plan.bytes > 0 { format!(" ({})", output::bytes(plan.bytes)) } else { String::new() };
-    let preposition = if steps.starts_with("add") && !steps.contains(" and ") { "to" } else { "in" };
-    Line::plain(format!("Would {steps} {preposition} {target}{size}."))
+    let preposition = if steps_text.starts_with("add") && !steps_text.contains(" and ") { "to" } else { "in" };
+    Line::plain(format!("Would {steps_text} {preposition} {target}{size}."))
 }
 
 /// The hub's notes and warnings about a plan. Each clause of its message becomes a note, except the first, which is the
@@ -297,10 +309,10 @@ fn idle_month(IdleMonth { listings, requests, queue_requests }: &IdleMonth) -> V
 
 /// The plan's overall figures: its minimum duration, how long writers must stop, and its costs.
 fn totals(plan: &MigratePlan) -> Vec<Line> {
-    let shortest = plan.seconds.and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
-    let mut lines = Vec::from_iter(shortest.map(|time| Line::fact("At least", &human_duration(time))));
-    if let Some(stop) = plan.stop_seconds.map(Duration::from_secs).map(human_duration) {
-        lines.push(Line::fact("Writers", &format!("must stop for about {stop}, once the copy is up to date")));
+    let min_duration = plan.seconds.and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
+    let mut lines = Vec::from_iter(min_duration.map(|time| Line::fact("At least", &human_duration(time))));
+    if let Some(stop_time) = plan.stop_seconds.map(Duration::from_secs).map(human_duration) {
+        lines.push(Line::fact("Writers", &format!("must stop for about {stop_time}, once the copy is up to date")));
     }
     if shows_costs(plan) {
         let costs = plan.cost.map_or_else(|| format!("unknown: {}", plan.unpriced.join("; ")), amount);

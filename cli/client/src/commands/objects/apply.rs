@@ -85,16 +85,16 @@ pub(crate) fn load(files: &[PathBuf], verb: &str) -> Result<Vec<Loaded>> {
 }
 
 /// Warns of each document whose `metadata.namespace` overrides `namespace`, the one on the command line.
-fn warn_of_other_namespaces(found: &[Loaded], namespace: &str) {
-    for Loaded { at, body } in found {
+fn warn_of_other_namespaces(documents: &[Loaded], namespace: &str) {
+    for Loaded { at: position, body } in documents {
         let is_namespaced =
             KINDS.iter().any(|kind| body["kind"] == kind.info.kind && kind.info.scope == Scope::Namespaced);
-        let own = body["metadata"]["namespace"].as_str().unwrap_or_default();
-        if is_namespaced && !own.is_empty() && own != namespace {
-            let own = output::plain(own);
+        let document_namespace = body["metadata"]["namespace"].as_str().unwrap_or_default();
+        if is_namespaced && !document_namespace.is_empty() && document_namespace != namespace {
+            let document_namespace = output::plain(document_namespace);
             eprintln!(
-                "warning: {at}: its namespace \"{own}\" does not match --namespace {namespace}, and it goes to \"{own}\": \
-                 remove metadata.namespace to choose with the option"
+                "warning: {position}: its namespace \"{document_namespace}\" does not match --namespace {namespace}, \
+                 and it goes to \"{document_namespace}\": remove metadata.namespace to choose with the option"
             );
         }
     }
@@ -106,29 +106,30 @@ fn warn_of_other_namespaces(found: &[Loaded], namespace: &str) {
 pub(crate) async fn apply(
     client: &Client,
     namespace: &Namespace,
-    found: Vec<Loaded>,
+    manifests: Vec<Loaded>,
     dry_run: bool,
     report: fn(&str) -> Result<()>,
 ) -> Result<()> {
-    if let Some(chosen) = &namespace.namespace {
-        warn_of_other_namespaces(&found, chosen);
+    if let Some(explicit_namespace) = &namespace.namespace {
+        warn_of_other_namespaces(&manifests, explicit_namespace);
     }
     let namespace = namespace.of(client);
     let kinds = Kinds::discover(client).await?;
-    let found =
-        found.into_iter().map(|loaded| parse_document(&kinds, namespace, loaded)).collect::<Result<Vec<_>>>()?;
-    let mut outcomes = Vec::new();
-    for (position, document) in found.iter().enumerate() {
-        outcomes.push(dry_run_document(client, document, &found[..position], &found).await?);
+    let documents =
+        manifests.into_iter().map(|loaded| parse_document(&kinds, namespace, loaded)).collect::<Result<Vec<_>>>()?;
+    let mut dry_run_outcomes = Vec::new();
+    for (position, document) in documents.iter().enumerate() {
+        dry_run_outcomes.push(dry_run_document(client, document, &documents[..position], &documents).await?);
     }
-    for (document, dry_run_outcome) in found.iter().zip(outcomes) {
-        let shown = document.kind.object(&document.name);
+    for (document, dry_run_outcome) in documents.iter().zip(dry_run_outcomes) {
+        let object_name = document.kind.object(&document.name);
         if dry_run {
-            report(&format!("{shown} {} (dry run)", dry_run_outcome.as_str()))?;
+            report(&format!("{object_name} {} (dry run)", dry_run_outcome.as_str()))?;
         } else {
-            let done =
-                create_or_patch(client, document, &[]).await.with_context(|| format!("{}: {shown}", document.at))?;
-            report(&format!("{shown} {}", done.as_str()))?;
+            let outcome = create_or_patch(client, document, &[])
+                .await
+                .with_context(|| format!("{}: {object_name}", document.at))?;
+            report(&format!("{object_name} {}", outcome.as_str()))?;
         }
     }
     Ok(())
@@ -137,30 +138,29 @@ pub(crate) async fn apply(
 /// Prepares a manifest for the hub: finds its kind, sets its namespace, drops the fields that the server manages, and
 /// records the last applied configuration.
 pub(crate) fn parse_document<'a>(kinds: &'a Kinds, namespace: &str, loaded: Loaded) -> Result<Document<'a>> {
-    let Loaded { at, mut body } = loaded;
-    let text = |pointer: &str| body.pointer(pointer).and_then(Value::as_str).unwrap_or_default().to_owned();
-    let api_version = text("/apiVersion");
-    let kind = text("/kind");
-    let name = text("/metadata/name");
-    for (field, value) in [("apiVersion", &api_version), ("kind", &kind), ("metadata.name", &name)] {
+    let Loaded { at: position, mut body } = loaded;
+    let text_at = |pointer: &str| body.pointer(pointer).and_then(Value::as_str).unwrap_or_default().to_owned();
+    let api_version = text_at("/apiVersion");
+    let kind_name = text_at("/kind");
+    let name = text_at("/metadata/name");
+    for (field, value) in [("apiVersion", &api_version), ("kind", &kind_name), ("metadata.name", &name)] {
         if value.is_empty() {
-            bail!("{at}: {field}: required value: must be text");
+            bail!("{position}: {field}: required value: must be text");
         }
     }
-    let found = kinds.of(&api_version, &kind);
-    let kind = found.with_context(|| {
+    let kind = kinds.of(&api_version, &kind_name).with_context(|| {
         format!(
-            "{at}: apiVersion \"{}\", kind \"{}\": the hub serves no such kind",
+            "{position}: apiVersion \"{}\", kind \"{}\": the hub serves no such kind",
             output::plain(&api_version),
-            output::plain(&kind)
+            output::plain(&kind_name)
         )
     })?;
 
     // The document's own namespace takes precedence over `namespace`.
-    let own = text("/metadata/namespace");
-    let namespace = if own.is_empty() { namespace.to_owned() } else { own };
+    let document_namespace = text_at("/metadata/namespace");
+    let namespace = if document_namespace.is_empty() { namespace.to_owned() } else { document_namespace };
     let metadata = body.pointer_mut("/metadata").and_then(Value::as_object_mut);
-    let metadata = metadata.with_context(|| format!("{at}: metadata: must be an object"))?;
+    let metadata = metadata.with_context(|| format!("{position}: metadata: must be an object"))?;
     if kind.namespaced {
         metadata.insert("namespace".to_owned(), json!(namespace));
     } else {
@@ -175,52 +175,57 @@ pub(crate) fn parse_document<'a>(kinds: &'a Kinds, namespace: &str, loaded: Load
         fields.remove("status");
     }
 
-    // Record the document in an annotation, from which the next apply sees which fields were removed. A Secret is not
-    // recorded, since the annotation would reveal its values.
+    // A Secret is not recorded, since the annotation would reveal its values.
     if !kind.is_secret() {
-        let mut last_applied = body.clone();
-        if let Some(annotations) = last_applied.pointer_mut("/metadata/annotations").and_then(Value::as_object_mut) {
-            annotations.remove(LAST_APPLIED);
-        }
-        let metadata = body.pointer_mut("/metadata").and_then(Value::as_object_mut).context("metadata")?;
-        let annotations = metadata.entry("annotations").or_insert_with(|| json!({}));
-        if annotations.is_null() {
-            *annotations = json!({});
-        }
-        if let Some(annotations) = annotations.as_object_mut() {
-            annotations.insert(LAST_APPLIED.to_owned(), json!(format!("{last_applied}\n")));
-        }
+        record_last_applied(&mut body)?;
     }
-    Ok(Document { at, kind, namespace, name, body })
+    Ok(Document { at: position, kind, namespace, name, body })
 }
 
-/// Validates a document with a dry run. A reference to a missing object is accepted if an `earlier` document creates
-/// that object. Operations and Storages may also refer to objects of later documents.
+/// Records the document `body` in an annotation of its own, from which the next apply sees which fields were removed.
+fn record_last_applied(body: &mut Value) -> Result<()> {
+    let mut last_applied = body.clone();
+    if let Some(annotations) = last_applied.pointer_mut("/metadata/annotations").and_then(Value::as_object_mut) {
+        annotations.remove(LAST_APPLIED);
+    }
+    let metadata = body.pointer_mut("/metadata").and_then(Value::as_object_mut).context("metadata")?;
+    let annotations = metadata.entry("annotations").or_insert_with(|| json!({}));
+    if annotations.is_null() {
+        *annotations = json!({});
+    }
+    if let Some(annotations) = annotations.as_object_mut() {
+        annotations.insert(LAST_APPLIED.to_owned(), json!(format!("{last_applied}\n")));
+    }
+    Ok(())
+}
+
+/// Validates a document with a dry run. A reference to a missing object is accepted if one of `earlier_documents`
+/// creates that object. Operations and Storages may also refer to objects of later documents.
 async fn dry_run_document(
     client: &Client,
     document: &Document<'_>,
-    earlier: &[Document<'_>],
-    all: &[Document<'_>],
+    earlier_documents: &[Document<'_>],
+    all_documents: &[Document<'_>],
 ) -> Result<Done> {
     const DRY_RUN: (&str, &str) = ("dryRun", "All");
     match create_or_patch(client, document, &[DRY_RUN, client::REQUIRE_REFERENCES]).await {
-        Ok(done) => Ok(done),
+        Ok(outcome) => Ok(outcome),
         Err(error) => {
-            let status = error.downcast_ref::<Failure>().and_then(|failure| match failure {
-                Failure::Refused(status) => Some(status.as_ref()),
+            let refusal = error.downcast_ref::<Failure>().and_then(|failure| match failure {
+                Failure::Refused(refusal) => Some(refusal.as_ref()),
                 _ => None,
             });
-            if status.is_some_and(|status| lacks_only_objects_of(status, document, earlier)) {
+            if refusal.is_some_and(|refusal| lacks_only_objects_of(refusal, document, earlier_documents)) {
                 return Ok(Done::Created);
             }
             // A later document creates the missing object, so ask whether the hub accepts this one without it.
-            if status.is_some_and(|status| lacks_only_objects_of(status, document, all))
-                && let Ok(done) = create_or_patch(client, document, &[DRY_RUN]).await
+            if refusal.is_some_and(|refusal| lacks_only_objects_of(refusal, document, all_documents))
+                && let Ok(outcome) = create_or_patch(client, document, &[DRY_RUN]).await
             {
-                return Ok(done);
+                return Ok(outcome);
             }
-            let shown = document.kind.object(&document.name);
-            Err(error.context(format!("{}: {shown}", document.at)).context("nothing was changed"))
+            let object_name = document.kind.object(&document.name);
+            Err(error.context(format!("{}: {object_name}", document.at)).context("nothing was changed"))
         }
     }
 }
@@ -275,15 +280,18 @@ async fn create_or_patch(client: &Client, document: &Document<'_>, query: &[(&st
 /// are now absent.
 fn patch(kind: &Kind, live: &Value, desired: &Value) -> Value {
     let mut desired = desired.clone();
-    let before = if kind.is_secret() {
+    let last_applied = if kind.is_secret() {
         encode_string_data(&mut desired);
         json!({ "data": live.get("data") })
     } else {
-        let saved = live.pointer("/metadata/annotations").and_then(|a| a.get(LAST_APPLIED)).and_then(Value::as_str);
-        saved.and_then(|text| serde_json::from_str(text).ok()).unwrap_or(Value::Null)
+        let annotation = live
+            .pointer("/metadata/annotations")
+            .and_then(|annotations| annotations.get(LAST_APPLIED))
+            .and_then(Value::as_str);
+        annotation.and_then(|text| serde_json::from_str(text).ok()).unwrap_or(Value::Null)
     };
     let mut patch = Map::new();
-    differences(&before, live, &desired, &mut patch);
+    differences(&last_applied, live, &desired, &mut patch);
     Value::Object(patch)
 }
 
@@ -300,20 +308,20 @@ fn encode_string_data(secret: &mut Value) {
     }
 }
 
-/// Adds to the merge patch `patch` the fields in which `desired` differs from `live`. Fields that `before` had and
-/// `desired` lacks are set to null, which removes them.
-pub(crate) fn differences(before: &Value, live: &Value, desired: &Value, patch: &mut Map<String, Value>) {
+/// Adds to the merge patch `patch` the fields in which `desired` differs from `live`. Fields that `last_applied` had
+/// and `desired` lacks are set to null, which removes them.
+pub(crate) fn differences(last_applied: &Value, live: &Value, desired: &Value, patch: &mut Map<String, Value>) {
     let Some(desired) = desired.as_object() else { return };
     for (key, value) in desired {
         let live_value = live.get(key);
-        let before_value = before.get(key).unwrap_or(&Value::Null);
+        let last_applied_value = last_applied.get(key).unwrap_or(&Value::Null);
         match (live_value, value) {
             (None, Value::Null) => {}
             (Some(live_value @ Value::Object(_)), Value::Object(_)) => {
-                let mut inner = Map::new();
-                differences(before_value, live_value, value, &mut inner);
-                if !inner.is_empty() {
-                    patch.insert(key.clone(), Value::Object(inner));
+                let mut nested_patch = Map::new();
+                differences(last_applied_value, live_value, value, &mut nested_patch);
+                if !nested_patch.is_empty() {
+                    patch.insert(key.clone(), Value::Object(nested_patch));
                 }
             }
             // The hub omits empty maps and lists, so an empty one does not differ from a missing one.
@@ -325,7 +333,7 @@ pub(crate) fn differences(before: &Value, live: &Value, desired: &Value, patch: 
             }
         }
     }
-    for key in before.as_object().into_iter().flat_map(Map::keys) {
+    for key in last_applied.as_object().into_iter().flat_map(Map::keys) {
         if !desired.contains_key(key) && live.get(key).is_some() {
             patch.insert(key.clone(), Value::Null);
         }

@@ -52,21 +52,25 @@ pub struct Arguments {
 
 /// Deletes the named object, or all objects of the manifests in reverse order. One failure does not stop the rest.
 pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Result<()> {
-    let found = if arguments.files.is_empty() { Vec::new() } else { apply::load(&arguments.files, "delete")? };
+    let manifests = if arguments.files.is_empty() { Vec::new() } else { apply::load(&arguments.files, "delete")? };
     let client = client::connect(kubeconfig).await?;
     let kinds = Kinds::discover(&client).await?;
     let namespace = arguments.namespace.of(&client);
     if let Some((kind, name)) = arguments.kind.as_ref().zip(arguments.name.as_ref()) {
         return Box::pin(delete(&client, &arguments, kinds.named(kind)?, namespace, name)).await;
     }
-    let documents = found.into_iter().map(|loaded| apply::parse_document(&kinds, namespace, loaded));
+    let documents = manifests.into_iter().map(|loaded| apply::parse_document(&kinds, namespace, loaded));
     let documents = documents.collect::<Result<Vec<_>>>()?;
-    let is_elsewhere = |document: &&apply::Document<'_>| document.kind.namespaced && document.namespace != namespace;
+    let is_in_other_namespace =
+        |document: &&apply::Document<'_>| document.kind.namespaced && document.namespace != namespace;
     if arguments.namespace.namespace.is_some()
-        && let Some(other) = documents.iter().find(is_elsewhere)
+        && let Some(stray_document) = documents.iter().find(is_in_other_namespace)
     {
-        let own = output::plain(&other.namespace);
-        bail!("{}: its namespace \"{own}\" does not match --namespace {namespace}; nothing was deleted", other.at);
+        let document_namespace = output::plain(&stray_document.namespace);
+        bail!(
+            "{}: its namespace \"{document_namespace}\" does not match --namespace {namespace}; nothing was deleted",
+            stray_document.at
+        );
     }
     let mut failures = 0;
     for document in documents.iter().rev() {
@@ -84,10 +88,10 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
 /// Deletes one object and prints the outcome. If the user asks for it, first removes the dataset copies that the
 /// deletion would leave in Storages.
 async fn delete(client: &Client, arguments: &Arguments, kind: &Kind, namespace: &str, name: &str) -> Result<()> {
-    let shown = kind.object(name);
+    let object_name = kind.object(name);
     let path = kind.one(namespace, name)?;
     let target = Target { kind: &kind.singular, namespace, name, path: &path };
-    let request = if arguments.dry_run {
+    let delete_url = if arguments.dry_run {
         format!("{}&dryRun=All", arguments.copies.guarded(&path))
     } else {
         arguments.copies.apply(client, target, arguments.timeout).await?;
@@ -96,23 +100,23 @@ async fn delete(client: &Client, arguments: &Arguments, kind: &Kind, namespace: 
     let is_ignored = |error: &anyhow::Error| {
         arguments.ignore_not_found && error.downcast_ref::<Failure>().is_some_and(Failure::is_not_found)
     };
-    match remove(client, &request).await {
+    match remove(client, &delete_url).await {
         Err(error) if is_ignored(&error) => Ok(()),
         Err(error) => Err(error),
         Ok(_) if arguments.dry_run => {
             if kind.singular == "accessgrant" {
                 grant_impact::print(client, name).await?;
             }
-            output::print(&format!("{shown} would be deleted (dry run)"))
+            output::print(&format!("{object_name} would be deleted (dry run)"))
         }
-        Ok(None) => output::print(&format!("{shown} deleted")),
+        Ok(None) => output::print(&format!("{object_name} deleted")),
         // The object still exists, because finalizers delay its deletion.
         Ok(Some(terminating)) if arguments.wait => {
             gone(client, &path, &terminating, arguments.timeout).await?;
-            output::print(&format!("{shown} deleted"))
+            output::print(&format!("{object_name} deleted"))
         }
         Ok(Some(terminating)) => {
-            output::print(&format!("{shown} is being deleted: waiting for {}", finalizers(&terminating)))
+            output::print(&format!("{object_name} is being deleted: waiting for {}", finalizers(&terminating)))
         }
     }
 }
@@ -162,21 +166,21 @@ fn uid(object: &Value) -> Option<&str> {
 ///
 /// # Errors
 /// On timeout; the deletion continues.
-pub(crate) async fn gone(client: &Client, path: &str, object: &Value, within: Duration) -> Result<()> {
-    let mut last = object.clone();
-    let deleted = wait::until(within, async |_| match client::get(client, path, JSON).await {
-        Ok(now) if uid(&now) == uid(object) => {
-            last = now;
+pub(crate) async fn gone(client: &Client, path: &str, object: &Value, timeout: Duration) -> Result<()> {
+    let mut last_seen = object.clone();
+    let wait_result = wait::until(timeout, async |_| match client::get(client, path, JSON).await {
+        Ok(live_object) if uid(&live_object) == uid(object) => {
+            last_seen = live_object;
             Ok(Check::QUIET)
         }
         Err(failure) if !failure.is_not_found() => Err(failure.into()),
         _ => Ok(Check::Done(())),
     })
     .await?;
-    deleted.map_err(|why| {
+    wait_result.map_err(|why| {
         anyhow!(
-            "the object is still there after {within:?} and waits for {}{why}; deletion continues",
-            finalizers(&last)
+            "the object is still there after {timeout:?} and waits for {}{why}; deletion continues",
+            finalizers(&last_seen)
         )
     })
 }

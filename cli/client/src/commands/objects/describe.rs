@@ -78,7 +78,7 @@ pub(crate) async fn show(client: &Client, kind: &str, namespace: &str, name: &st
             Some(dataset::summary(&objects::decode(&object)?, about.as_deref(), &flag))
         }
         "Cluster" | "Storage" => Some(summary_from_columns(client, kind, &object).await?),
-        name if OPERATIONS.iter().any(|info| info.kind == name) => {
+        kind_name if OPERATIONS.iter().any(|info| info.kind == kind_name) => {
             Some(operation::summary(&object, client.default_namespace())?)
         }
         _ => None,
@@ -166,15 +166,15 @@ async fn event_lines(client: &Client, kinds: &Kinds, object: &Value) -> Result<V
     let fields = format!("involvedObject.name={name},involvedObject.uid={uid}");
     // The events of a cluster-scoped object may be in any namespace.
     let namespace = Some(namespace.as_str()).filter(|namespace| !namespace.is_empty());
-    let which = ObjectFilter { namespace, fields: Some(&fields), ..ObjectFilter::default() };
-    let list = get::fetch(client, kind, which, JSON).await?;
+    let filter = ObjectFilter { namespace, fields: Some(&fields), ..ObjectFilter::default() };
+    let list = get::fetch(client, kind, filter, JSON).await?;
     let mut events: Vec<&Value> = list["items"].as_array().into_iter().flatten().collect();
-    let time = |event: &Value| event["lastTimestamp"].as_str().and_then(|time| time.parse::<Timestamp>().ok());
-    let revision = |event: &Value| output::cell(&event["metadata"]["resourceVersion"]).parse::<u64>().ok();
-    events.sort_by_key(|event| (time(event), revision(event)));
-    let line = |event: &&Value| {
+    let time_of = |event: &Value| event["lastTimestamp"].as_str().and_then(|time| time.parse::<Timestamp>().ok());
+    let revision_of = |event: &Value| output::cell(&event["metadata"]["resourceVersion"]).parse::<u64>().ok();
+    events.sort_by_key(|event| (time_of(event), revision_of(event)));
+    let event_line = |event: &&Value| {
         let [reason, message] = ["reason", "message"].map(|field| output::cell(&event[field]));
-        let time = time(event).map_or_else(|| "once".to_owned(), when);
+        let time = time_of(event).map_or_else(|| "once".to_owned(), when);
         if event["type"] == "Warning" {
             Line::new(Tone::Warning, format!("  {time}, Warning: {reason}: {message}"))
         } else {
@@ -182,7 +182,7 @@ async fn event_lines(client: &Client, kinds: &Kinds, object: &Value) -> Result<V
         }
     };
     let heading = (!events.is_empty()).then(|| Line::plain("Events:"));
-    Ok(heading.into_iter().chain(events.iter().map(line)).collect())
+    Ok(heading.into_iter().chain(events.iter().map(event_line)).collect())
 }
 
 /// Formats an object's metadata, spec, status and conditions.
@@ -190,27 +190,27 @@ fn full_description(object: &Value) -> Result<String> {
     let empty = Map::new();
     let fields = object.as_object().unwrap_or(&empty);
     let metadata = fields.get("metadata").and_then(Value::as_object).unwrap_or(&empty);
-    let mut out = String::new();
-    let mut line = |label: &str, value: Option<&Value>| {
+    let mut text = String::new();
+    let mut append_line = |label: &str, value: Option<&Value>| {
         if let Some(value) = value.filter(|value| !value.is_null()) {
-            out.push_str(&format!("{:<14}{}\n", format!("{label}:"), output::cell(value)));
+            text.push_str(&format!("{:<14}{}\n", format!("{label}:"), output::cell(value)));
         }
     };
-    line("Name", metadata.get("name"));
-    line("Namespace", metadata.get("namespace"));
-    line("Kind", fields.get("kind"));
-    line("API version", fields.get("apiVersion"));
-    line("UID", metadata.get("uid"));
-    line("Created", metadata.get("creationTimestamp"));
-    line("Deleting", metadata.get("deletionTimestamp"));
-    line("Generation", metadata.get("generation"));
+    append_line("Name", metadata.get("name"));
+    append_line("Namespace", metadata.get("namespace"));
+    append_line("Kind", fields.get("kind"));
+    append_line("API version", fields.get("apiVersion"));
+    append_line("UID", metadata.get("uid"));
+    append_line("Created", metadata.get("creationTimestamp"));
+    append_line("Deleting", metadata.get("deletionTimestamp"));
+    append_line("Generation", metadata.get("generation"));
     for (label, field) in [("Labels", "labels"), ("Annotations", "annotations"), ("Finalizers", "finalizers")] {
         let mut value = metadata.get(field).cloned().unwrap_or(Value::Null);
         if let Some(map) = value.as_object_mut() {
             // Hide the last applied configuration, which only repeats the spec.
             map.remove(LAST_APPLIED);
         }
-        append_section(&mut out, label, &value)?;
+        append_section(&mut text, label, &value)?;
     }
 
     // Every other top-level field becomes a section. The conditions are taken out of the status for a table.
@@ -225,16 +225,18 @@ fn full_description(object: &Value) -> Result<String> {
         {
             conditions = status.remove("conditions").unwrap_or(Value::Null);
         }
-        append_section(&mut out, &capitalised(field), &value)?;
+        append_section(&mut text, &capitalised(field), &value)?;
     }
-    if let Some(list) = conditions.as_array().filter(|list| !list.is_empty()) {
+    if let Some(conditions_list) = conditions.as_array().filter(|conditions_list| !conditions_list.is_empty()) {
         let headings = ["TYPE", "STATUS", "REASON", "SINCE", "MESSAGE"].map(str::to_owned);
         let keys = ["type", "status", "reason", "lastTransitionTime", "message"];
-        let row = |c: &Value| keys.iter().map(|key| c.get(key).map(output::cell).unwrap_or_default()).collect();
-        out.push_str("Conditions:\n");
-        out.push_str(&output::table(&headings, list.iter().map(row).collect(), &[]));
+        let row = |condition: &Value| {
+            keys.iter().map(|key| condition.get(key).map(output::cell).unwrap_or_default()).collect()
+        };
+        text.push_str("Conditions:\n");
+        text.push_str(&output::table(&headings, conditions_list.iter().map(row).collect(), &[]));
     }
-    Ok(out)
+    Ok(text)
 }
 
 /// Appends `value` as indented YAML below a heading, unless it is empty.

@@ -77,10 +77,13 @@ pub(crate) async fn edit(client: &Client, kind: &str, namespace: &str, name: &st
     let editor = ["VISUAL", "EDITOR"].iter().find_map(|name| std::env::var(name).ok().filter(|text| !text.is_empty()));
     let editor = editor.unwrap_or_else(|| "vi".to_owned());
     // Run the editor through a shell, since `$VISUAL` or `$EDITOR` may hold arguments, as in `code --wait`.
-    let ended =
+    let exit_status =
         tokio::process::Command::new("sh").args(["-c", &format!("{editor} \"$1\""), "sh"]).arg(&file).status().await;
-    let ended = ended.context("starting the editor")?;
-    ensure!(ended.success(), "the editor `{editor}` failed ({ended}) and nothing was changed; $EDITOR chooses another");
+    let exit_status = exit_status.context("starting the editor")?;
+    ensure!(
+        exit_status.success(),
+        "the editor `{editor}` failed ({exit_status}) and nothing was changed; $EDITOR chooses another"
+    );
     match save(client, &path, &original, &file).await {
         Ok(outcome) => output::print(&format!("{} {outcome}", kind.object(name))),
         Err(error) => Err(error.context(format!("saving failed, your edit is in {}", file.keep()?.display()))),

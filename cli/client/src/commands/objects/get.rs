@@ -79,38 +79,38 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
 ///
 /// # Errors
 /// If an API call fails, or a named object does not exist.
-pub(crate) async fn show(client: &Client, kinds: &[&Kind], which: ObjectFilter<'_>, form: Form) -> Result<()> {
+pub(crate) async fn show(client: &Client, kinds: &[&Kind], filter: ObjectFilter<'_>, form: Form) -> Result<()> {
     match form {
         Form::Table | Form::Wide => {
-            let mut shown = Vec::new();
+            let mut table_texts = Vec::new();
             for kind in kinds {
-                let table = fetch_table(client, kind, which).await?;
+                let table = fetch_table(client, kind, filter).await?;
                 let is_wide = form == Form::Wide;
                 let has_several_kinds = kinds.len() > 1;
-                match text(&table, kind, which, is_wide, has_several_kinds) {
-                    Some(text) => shown.push(text),
+                match text(&table, kind, filter, is_wide, has_several_kinds) {
+                    Some(text) => table_texts.push(text),
                     None if has_several_kinds => {}
-                    None => eprintln!("no {} found{}", kind.plural, namespace_suffix(kind, which)),
+                    None => eprintln!("no {} found{}", kind.plural, namespace_suffix(kind, filter)),
                 }
             }
-            output::print(&shown.join("\n"))
+            output::print(&table_texts.join("\n"))
         }
         Form::Json | Form::Yaml => {
             let form = if form == Form::Json { output::Form::Json } else { output::Form::Yaml };
             let mut items = Vec::new();
             for kind in kinds {
-                let mut found = fetch_visible(client, kind, which, JSON, Ok).await?;
+                let mut response = fetch_visible(client, kind, filter, JSON, Ok).await?;
                 if kind.is_secret() {
-                    output::hide_secrets(&mut found);
-                    for_each_item(&mut found, output::hide_secrets);
+                    output::hide_secrets(&mut response);
+                    for_each_item(&mut response, output::hide_secrets);
                 }
                 // A single kind is printed as the hub returned it. Several kinds are merged into one `List`.
                 if let [_] = kinds {
-                    return output::value(&found, form);
+                    return output::value(&response, form);
                 }
-                match found.get_mut("items").map(Value::take) {
+                match response.get_mut("items").map(Value::take) {
                     Some(Value::Array(list)) => items.extend(list),
-                    _ => items.push(found),
+                    _ => items.push(response),
                 }
             }
             output::value(&json!({ "apiVersion": "v1", "kind": "List", "items": items }), form)
@@ -118,7 +118,7 @@ pub(crate) async fn show(client: &Client, kinds: &[&Kind], which: ObjectFilter<'
         Form::Name => {
             let mut lines = String::new();
             for kind in kinds {
-                let table = fetch_visible(client, kind, which, TABLE, Ok).await?;
+                let table = fetch_visible(client, kind, filter, TABLE, Ok).await?;
                 for row in rows(&table) {
                     lines.push_str(&kind.object(meta(row, "name")));
                     lines.push('\n');
@@ -187,12 +187,12 @@ fn meta<'a>(row: &'a Value, field: &str) -> &'a str {
 async fn fetch_visible(
     client: &Client,
     kind: &Kind,
-    which: ObjectFilter<'_>,
+    filter: ObjectFilter<'_>,
     accept: &'static str,
     convert: Convert,
 ) -> Result<Value> {
-    let lists_datasets = kind.kind == Dataset::INFO.kind && which.name.is_none();
-    let refusal = match fetch_as(client, kind, which, accept, convert).await {
+    let lists_datasets = kind.kind == Dataset::INFO.kind && filter.name.is_none();
+    let refusal = match fetch_as(client, kind, filter, accept, convert).await {
         Err(error) if lists_datasets && client::is_forbidden(&error) => error,
         fetched => return fetched,
     };
@@ -203,11 +203,11 @@ async fn fetch_visible(
     if names.is_empty() {
         return Err(refusal);
     }
-    names.retain(|dataset| which.namespace.is_none_or(|wanted| wanted == dataset.namespace));
+    names.retain(|dataset| filter.namespace.is_none_or(|namespace| namespace == dataset.namespace));
     if names.is_empty() {
         anyhow::bail!("your datasets are in other namespaces: choose one with -n, or add -A for all ({refusal:#})");
     }
-    convert(shared_datasets::list(client, kind, names, which.labels, accept).await?)
+    convert(shared_datasets::list(client, kind, names, filter.labels, accept).await?)
 }
 
 /// Fetches one object, or all pages of a list merged into one.
@@ -225,51 +225,61 @@ pub(crate) async fn fetch(
 async fn fetch_as(
     client: &Client,
     kind: &Kind,
-    which: ObjectFilter<'_>,
+    filter: ObjectFilter<'_>,
     accept: &'static str,
     convert: Convert,
 ) -> Result<Value> {
-    if let Some(name) = which.name {
-        let namespace = which.namespace.unwrap_or_else(|| client.default_namespace());
+    if let Some(name) = filter.name {
+        let namespace = filter.namespace.unwrap_or_else(|| client.default_namespace());
         let path = client::with_query(&kind.one(namespace, name)?, [client::VISIBLE]);
         return convert(client::get(client, &path, accept).await?);
     }
-    let path = kind.collection(which.namespace)?;
+    let path = kind.collection(filter.namespace)?;
     let mut query = vec![("limit", PAGE)];
     // Ask for only the objects that the user may see, except for datasets. For those, `fetch_visible` queries the
     // catalog, which also knows the individually shared ones.
     if kind.kind != Dataset::INFO.kind {
         query.push(client::VISIBLE);
     }
-    query.extend(which.labels.map(|labels| ("labelSelector", labels)));
-    query.extend(which.fields.map(|fields| ("fieldSelector", fields)));
-    let mut all = convert(client::get(client, &client::with_query(&path, query.clone()), accept).await?)?;
-    let field = if all.get("rows").is_some() { "rows" } else { "items" };
-    while let Some(next) = all.pointer("/metadata/continue").and_then(Value::as_str).map(str::to_owned) {
-        let pairs = query.iter().copied().chain([("continue", next.as_str())]);
+    query.extend(filter.labels.map(|labels| ("labelSelector", labels)));
+    query.extend(filter.fields.map(|fields| ("fieldSelector", fields)));
+    let mut merged_list = convert(client::get(client, &client::with_query(&path, query.clone()), accept).await?)?;
+    let entries_field = if merged_list.get("rows").is_some() { "rows" } else { "items" };
+    while let Some(continue_token) =
+        merged_list.pointer("/metadata/continue").and_then(Value::as_str).map(str::to_owned)
+    {
+        let pairs = query.iter().copied().chain([("continue", continue_token.as_str())]);
         let mut page = convert(client::get(client, &client::with_query(&path, pairs), accept).await?)?;
         // A selector can leave the first pages empty. An empty page may have no columns, so start over with this page.
-        if all[field][0].is_null() {
-            all = page;
+        if merged_list[entries_field][0].is_null() {
+            merged_list = page;
             continue;
         }
-        let more = page.get_mut(field).map(Value::take);
-        if let (Some(Value::Array(merged)), Some(Value::Array(more))) = (all.get_mut(field), more) {
-            merged.extend(more);
+        let page_entries = page.get_mut(entries_field).map(Value::take);
+        if let (Some(Value::Array(entries)), Some(Value::Array(page_entries))) =
+            (merged_list.get_mut(entries_field), page_entries)
+        {
+            entries.extend(page_entries);
         }
         // Take over the page's metadata, which has the token of the next page if there is one.
-        if let (Some(fields), Some(metadata)) = (all.as_object_mut(), page.get_mut("metadata")) {
+        if let (Some(fields), Some(metadata)) = (merged_list.as_object_mut(), page.get_mut("metadata")) {
             fields.insert("metadata".to_owned(), metadata.take());
         }
     }
-    Ok(all)
+    Ok(merged_list)
 }
 
 /// Renders the hub's table as aligned text; `None` if it has no rows. `wide` shows every column uncut, and `with_kind`
 /// prefixes each name with its kind.
-pub(crate) fn text(table: &Value, kind: &Kind, which: ObjectFilter<'_>, wide: bool, with_kind: bool) -> Option<String> {
+pub(crate) fn text(
+    table: &Value,
+    kind: &Kind,
+    filter: ObjectFilter<'_>,
+    wide: bool,
+    with_kind: bool,
+) -> Option<String> {
     let columns = columns(table, wide);
-    let has_namespace_column = kind.namespaced && which.namespace.is_none();
+    let has_namespace_column = kind.namespaced && filter.namespace.is_none();
     let mut lines = Vec::new();
     for row in rows(table) {
         let mut line = if has_namespace_column { vec![output::plain(meta(row, "namespace"))] } else { Vec::new() };
@@ -282,12 +292,12 @@ pub(crate) fn text(table: &Value, kind: &Kind, which: ObjectFilter<'_>, wide: bo
     if lines.is_empty() {
         return None;
     }
-    let shift = usize::from(has_namespace_column);
+    let column_offset = usize::from(has_namespace_column);
     let right_aligned: Vec<usize> = columns
         .iter()
         .enumerate()
         .filter(|(_, column)| column.is_number)
-        .map(|(position, _)| position + shift)
+        .map(|(position, _)| position + column_offset)
         .collect();
     let mut headings = if has_namespace_column { vec!["NAMESPACE".to_owned()] } else { Vec::new() };
     headings.extend(columns.iter().map(|column| column.name.to_uppercase()));

@@ -86,9 +86,9 @@ impl Arguments {
 
 /// Runs the statement, or lists the schema, and prints the result in the chosen format.
 pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Result<()> {
-    let terminal = stdout().is_terminal();
-    let form = arguments.output.unwrap_or(if terminal { Form::Table } else { Form::Json });
-    if form == Form::Arrow && terminal {
+    let is_terminal = stdout().is_terminal();
+    let form = arguments.output.unwrap_or(if is_terminal { Form::Table } else { Form::Json });
+    if form == Form::Arrow && is_terminal {
         bail!("-o arrow writes raw bytes and cannot print to a terminal: redirect to a file or pipe to a program");
     }
     let sql = (!arguments.schema).then(|| arguments.sql()).transpose()?;
@@ -100,7 +100,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
     };
     // Ask for PostgreSQL's semantics only on a terminal, so that scripts keep those of SQLite. An older hub ignores the
     // parameter `rules`, and only warns if the two semantics give different results.
-    let path = format!("{QUERY}?compare=true{}", if terminal { "&rules=postgresql" } else { "" });
+    let path = format!("{QUERY}?compare=true{}", if is_terminal { "&rules=postgresql" } else { "" });
     let response = client::open(&client, query_request(&path, &sql, form, consistency)).await?;
     client::print_warnings(response.headers());
     let answer = client::collect(QUERY, response).await?;

@@ -43,22 +43,23 @@ pub(crate) async fn list(
         let labels = serde_json::from_value(object["metadata"]["labels"].clone()).unwrap_or_default();
         selector.as_ref().is_none_or(|selector| selector.matches(&labels))
     };
-    let get = |DatasetName { namespace, name }: DatasetName| async move {
+    let fetch_dataset = |DatasetName { namespace, name }: DatasetName| async move {
         match client::get(client, &kind.one(&namespace, &name)?, accept).await {
             // The dataset was deleted or unshared in the meantime.
             Err(failure) if matches!(failure.code(), Some(403 | 404)) => anyhow::Ok(None),
-            found => Ok(Some(found?)),
+            response => Ok(Some(response?)),
         }
     };
-    let found: Vec<Option<Value>> = futures::stream::iter(names).map(get).buffered(PARALLEL).try_collect().await?;
-    let found = found.iter().flatten();
+    let responses: Vec<Option<Value>> =
+        futures::stream::iter(names).map(fetch_dataset).buffered(PARALLEL).try_collect().await?;
+    let responses = responses.iter().flatten();
     // Merge the responses, each of which is a table with one row or a single object.
     Ok(if accept == TABLE {
-        let columns = found.clone().next().map(|table| &table["columnDefinitions"]);
-        let rows: Vec<_> = found.map(|table| &table["rows"][0]).filter(|row| is_selected(&row["object"])).collect();
+        let columns = responses.clone().next().map(|table| &table["columnDefinitions"]);
+        let rows: Vec<_> = responses.map(|table| &table["rows"][0]).filter(|row| is_selected(&row["object"])).collect();
         json!({ "columnDefinitions": columns, "rows": rows })
     } else {
-        let items: Vec<_> = found.filter(|object| is_selected(object)).collect();
+        let items: Vec<_> = responses.filter(|object| is_selected(object)).collect();
         let api_version = format!("{}/{}", kind.group, kind.version);
         json!({ "apiVersion": api_version, "kind": "DatasetList", "metadata": {}, "items": items })
     })

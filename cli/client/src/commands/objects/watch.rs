@@ -63,13 +63,13 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
     let client = client::connect(kubeconfig).await?;
     let kinds = Kinds::discover(&client).await?;
     let kind = kinds.named(&arguments.kind)?;
-    let fields = arguments.name.as_deref().map(|name| crate::kinds::in_path(&kind.singular, name)).transpose()?;
-    let fields = fields.map(|name| format!("metadata.name={name}"));
+    let checked_name = arguments.name.as_deref().map(|name| crate::kinds::in_path(&kind.singular, name)).transpose()?;
+    let field_selector = checked_name.map(|name| format!("metadata.name={name}"));
     let which = ObjectFilter {
         namespace: (!arguments.all_namespaces).then(|| arguments.namespace.of(&client)),
         name: None,
         labels: arguments.selector.as_deref(),
-        fields: fields.as_deref(),
+        fields: field_selector.as_deref(),
     };
     let mut watch =
         Watch { client: &client, kind, which, form: arguments.output, seen: BTreeMap::new(), version: String::new() };
@@ -137,23 +137,25 @@ impl Watch<'_> {
         let items = list.get_mut("items").map(Value::take);
         let Some(Value::Array(items)) = items else { return Ok(()) };
         // The objects that remain in this map after the loop have been deleted.
-        let mut gone = std::mem::take(&mut self.seen);
+        let mut unlisted_objects = std::mem::take(&mut self.seen);
         for mut object in items {
             // The items of a list omit their `apiVersion` and `kind`, so add them.
             if let Some(fields) = object.as_object_mut() {
                 fields.entry("apiVersion").or_insert_with(|| json!(self.kind.api_version()));
                 fields.entry("kind").or_insert_with(|| json!(self.kind.kind));
             }
-            let known = gone.remove(&key(&object));
-            match known {
-                Some(known) if meta(&known, "resourceVersion") == meta(&object, "resourceVersion") => {
-                    self.seen.insert(key(&object), known);
+            let previous_object = unlisted_objects.remove(&key(&object));
+            match previous_object {
+                Some(previous_object)
+                    if meta(&previous_object, "resourceVersion") == meta(&object, "resourceVersion") =>
+                {
+                    self.seen.insert(key(&object), previous_object);
                 }
                 Some(_) => self.show("MODIFIED", object)?,
                 None => self.show("ADDED", object)?,
             }
         }
-        for object in gone.into_values() {
+        for object in unlisted_objects.into_values() {
             self.show("DELETED", object)?;
         }
         Ok(())
@@ -169,17 +171,17 @@ impl Watch<'_> {
         let path = client::with_query(&path, query);
         let call = Call { method: Method::GET, path: &path, content: None, accept: JSON };
         let mut body = client::open(self.client, call).await?.into_body();
-        let broken = |source| Failure::Answer { path: path.clone(), source };
+        let answer_failure = |source| Failure::Answer { path: path.clone(), source };
         let mut buffer: Vec<u8> = Vec::new();
         loop {
             let frame = tokio::time::timeout(IDLE_TIMEOUT, body.frame()).await.map_err(|_| Failure::Silent)?;
             let Some(frame) = frame else { return Ok(()) };
-            let frame = frame.map_err(|error| broken(error.into()))?;
+            let frame = frame.map_err(|error| answer_failure(error.into()))?;
             let Ok(data) = frame.into_data() else { continue };
             buffer.extend_from_slice(&data);
             while let Some(end) = buffer.iter().position(|byte| *byte == b'\n') {
                 let line: Vec<u8> = buffer.drain(..=end).collect();
-                let event = serde_json::from_slice(&line).map_err(|error| broken(error.into()))?;
+                let event = serde_json::from_slice(&line).map_err(|error| answer_failure(error.into()))?;
                 self.event(event)?;
             }
         }
@@ -197,54 +199,54 @@ impl Watch<'_> {
         if kind == "BOOKMARK" { Ok(()) } else { self.show(&kind, object) }
     }
 
-    /// Prints an event of the type `what`, and remembers the object for comparison after a relist.
-    fn show(&mut self, what: &str, mut object: Value) -> Result<()> {
+    /// Prints an event of the type `event_type`, and remembers the object for comparison after a relist.
+    fn show(&mut self, event_type: &str, mut object: Value) -> Result<()> {
         if self.kind.is_secret() {
             output::hide_secrets(&mut object);
         }
         match self.form {
-            Form::Json => output::print(&json!({ "type": what, "object": object }).to_string())?,
-            Form::Table => output::print(&event_line(what, self.kind, self.which.namespace.is_none(), &object))?,
+            Form::Json => output::print(&json!({ "type": event_type, "object": object }).to_string())?,
+            Form::Table => output::print(&event_line(event_type, self.kind, self.which.namespace.is_none(), &object))?,
         }
-        if what == "DELETED" {
+        if event_type == "DELETED" {
             self.seen.remove(&key(&object));
         } else {
             // Keep only what is needed for comparison and for printing a deletion.
-            let mut short = json!({ "metadata": object.get("metadata") });
+            let mut abridged_object = json!({ "metadata": object.get("metadata") });
             if self.form == Form::Table
                 && let Some(fields) = object.get_mut("status")
             {
-                short["status"] = fields.take();
+                abridged_object["status"] = fields.take();
             }
-            let kept = if self.form == Form::Json { object } else { short };
-            self.seen.insert(key(&kept), kept);
+            let remembered_object = if self.form == Form::Json { object } else { abridged_object };
+            self.seen.insert(key(&remembered_object), remembered_object);
         }
         Ok(())
     }
 }
 
 /// Formats one event, such as `MODIFIED   dataset.data.fluid.io/d   generation=2 phase=Bound`.
-fn event_line(what: &str, kind: &Kind, all_namespaces: bool, object: &Value) -> String {
+fn event_line(event_type: &str, kind: &Kind, all_namespaces: bool, object: &Value) -> String {
     let name = kind.object(&output::plain(meta(object, "name")));
     let namespace_prefix = if all_namespaces && kind.namespaced {
         format!("{}/", output::plain(meta(object, "namespace")))
     } else {
         String::new()
     };
-    let fields = [
+    let pointers = [
         ("generation", "/metadata/generation"),
         ("state", "/status/state"),
         ("phase", "/status/phase"),
         ("reason", "/status/reason"),
         ("message", "/message"),
     ];
-    let fields = fields.iter().filter_map(|(label, pointer)| {
+    let fields = pointers.iter().filter_map(|(label, pointer)| {
         let value = object.pointer(pointer).map(output::cell).filter(|text| !text.is_empty())?;
         Some(format!("{label}={value}"))
     });
-    let deleting = (!meta(object, "deletionTimestamp").is_empty()).then(|| "deleting".to_owned());
-    let fields: Vec<String> = fields.chain(deleting).collect();
-    format!("{what:<8}   {namespace_prefix}{name}   {}", fields.join(" ")).trim_end().to_owned()
+    let deletion_mark = (!meta(object, "deletionTimestamp").is_empty()).then(|| "deleting".to_owned());
+    let fields: Vec<String> = fields.chain(deletion_mark).collect();
+    format!("{event_type:<8}   {namespace_prefix}{name}   {}", fields.join(" ")).trim_end().to_owned()
 }
 
 #[cfg(test)]

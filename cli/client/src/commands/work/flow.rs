@@ -67,8 +67,8 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
             let namespace = in_path("namespace", namespace_of(&flow, &start.namespace, &client))?.to_owned();
             for (name, value) in parameters {
                 let Some(parameter) = flow.spec.parameters.get_mut(&name) else {
-                    let known: Vec<&str> = flow.spec.parameters.keys().map(String::as_str).collect();
-                    bail!("the flow has no parameter \"{name}\"; available parameters: {}", known.join(", "));
+                    let parameter_names: Vec<&str> = flow.spec.parameters.keys().map(String::as_str).collect();
+                    bail!("the flow has no parameter \"{name}\"; available parameters: {}", parameter_names.join(", "));
                 };
                 *parameter = value;
             }
@@ -112,18 +112,21 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
 
 /// The namespace in which a flow runs. `--namespace` overrides the manifest, as `--name` and `--priority` do.
 fn namespace_of<'a>(flow: &'a DataFlow, option: &'a Namespace, client: &'a Client) -> &'a str {
-    let own = flow.metadata.namespace.as_str();
+    let manifest_namespace = flow.metadata.namespace.as_str();
+    if manifest_namespace.is_empty() {
+        return option.of(client);
+    }
     match option.namespace.as_deref() {
-        _ if own.is_empty() => option.of(client),
-        Some(chosen) if chosen != own => {
-            let own = output::plain(own);
+        Some(explicit_namespace) if explicit_namespace != manifest_namespace => {
+            let manifest_namespace = output::plain(manifest_namespace);
             eprintln!(
-                "warning: the flow's namespace \"{own}\" does not match --namespace {chosen}, and it runs in \
-                 \"{chosen}\": leave out the option to run it in \"{own}\""
+                "warning: the flow's namespace \"{manifest_namespace}\" does not match --namespace \
+                 {explicit_namespace}, and it runs in \"{explicit_namespace}\": leave out the option to run it in \
+                 \"{manifest_namespace}\""
             );
-            chosen
+            explicit_namespace
         }
-        _ => own,
+        _ => manifest_namespace,
     }
 }
 

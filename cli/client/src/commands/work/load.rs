@@ -103,17 +103,22 @@ async fn ensure_cache(client: &Client, load: &DataLoad) -> Result<()> {
     }
     for Placement { spec: placement, status, .. } in objects::list(client, namespace).await? {
         if placement.datasets.includes(meta) && placement.version == spec.version {
-            let chosen = status.map(|status| status.clusters).filter(|clusters| !clusters.is_empty());
-            caching_clusters.extend(chosen.unwrap_or_else(|| [placement.clusters.names, vec![String::new()]].concat()));
+            let chosen_clusters = status.map(|status| status.clusters).filter(|clusters| !clusters.is_empty());
+            caching_clusters
+                .extend(chosen_clusters.unwrap_or_else(|| [placement.clusters.names, vec![String::new()]].concat()));
         }
     }
 
     // Add a cache in the requested cluster if it has none. Otherwise add one in the source's cluster if no cluster has
     // any.
-    let cluster = match status.source_cluster {
-        _ if !spec.cluster.is_empty() && !caching_clusters.contains(&spec.cluster) => spec.cluster.clone(),
-        Some(cluster) if caching_clusters.is_empty() => cluster,
-        _ => return Ok(()),
+    let cluster = if !spec.cluster.is_empty() && !caching_clusters.contains(&spec.cluster) {
+        spec.cluster.clone()
+    } else if caching_clusters.is_empty()
+        && let Some(source_cluster) = status.source_cluster
+    {
+        source_cluster
+    } else {
+        return Ok(());
     };
     let placement = json!({
         "apiVersion": Placement::INFO.api_version(), "kind": Placement::INFO.kind,

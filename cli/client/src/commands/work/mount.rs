@@ -114,20 +114,21 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Mount) -> Result
     crate::commands::common::times::explain_time(&client, &namespace, (dataset, version)).await;
 
     // Choose the cluster that mounts: the one given, or else the best of those whose agents run on this machine.
-    let here = match local_clusters(&client, &namespace, dataset, States::Ready).await {
+    let clusters_here = match local_clusters(&client, &namespace, dataset, States::Ready).await {
         // With --cluster, the local clusters are needed only for the early check of the directory below.
         Err(_) if arguments.cluster.is_some() => Vec::new(),
-        here => here?,
+        clusters_here => clusters_here?,
     };
     let cluster = match arguments.cluster {
         Some(cluster) => objects::check_exists::<Cluster>(&client, "", &cluster).await.map(|()| cluster)?,
         None => {
-            let granted = clusters_allowing_directory(&client, &namespace, dataset, directory_text, &here).await;
-            best_cluster(&client, &namespace, dataset, granted).await?
+            let allowed_clusters =
+                clusters_allowing_directory(&client, &namespace, dataset, directory_text, &clusters_here).await;
+            best_cluster(&client, &namespace, dataset, allowed_clusters).await?
         }
     };
     // The directory can be checked only if the mount will be on this machine.
-    if here.contains(&cluster) && arguments.node.is_none() {
+    if clusters_here.contains(&cluster) && arguments.node.is_none() {
         check_directory(&directory)?;
     }
     if let Some(problem) = scan_problem(&client, &namespace, dataset).await
@@ -155,11 +156,11 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Mount) -> Result
         }
         created => created.map(|()| false)?,
     };
-    let mounted = tokio::select! {
-        mounted = until_mounted(&client, &namespace, &name, arguments.timeout) => mounted,
+    let mount_result = tokio::select! {
+        mount_result = until_mounted(&client, &namespace, &name, arguments.timeout) => mount_result,
         () = &mut stop => Err(anyhow::anyhow!("stopped before it was mounted")),
     };
-    let status = match mounted {
+    let status = match mount_result {
         Ok(status) => status,
         // Delete the DatasetMount, or the agent would keep trying to mount after this command has failed.
         Err(error) => {
@@ -228,20 +229,20 @@ pub(crate) async fn unmount(kubeconfig: Option<PathBuf>, arguments: Unmount) -> 
     };
 
     // Find the mount with this name, or the one at this directory on this machine.
-    let mut found = None;
+    let mut chosen_mount = None;
     for mount in mounts {
         let has_name = mount.metadata.name == arguments.what;
         if !has_name && Path::new(&mount.spec.directory) != directory {
             continue;
         }
-        let here = local_clusters(&client, &namespace, &mount.spec.dataset, States::Any).await?;
-        let is_local = here.contains(&mount.spec.cluster);
+        let clusters_here = local_clusters(&client, &namespace, &mount.spec.dataset, States::Any).await?;
+        let is_local = clusters_here.contains(&mount.spec.cluster);
         // If several DatasetMounts name this directory, choose the one that is actually mounted there.
-        if has_name || (is_local && (found.is_none() || is_occupied(&directory, &mount.metadata.uid)?)) {
-            found = Some((mount, is_local));
+        if has_name || (is_local && (chosen_mount.is_none() || is_occupied(&directory, &mount.metadata.uid)?)) {
+            chosen_mount = Some((mount, is_local));
         }
     }
-    let Some((mount, is_local)) = found else {
+    let Some((mount, is_local)) = chosen_mount else {
         bail!(
             "nothing is mounted at \"{}\", and no DatasetMount of namespace {namespace} has this name",
             arguments.what
@@ -305,31 +306,31 @@ fn mount_name(spec: &DatasetMountSpec) -> String {
 async fn find_mounts_without_listing(
     client: &Client,
     namespace: &str,
-    what: &str,
+    name_or_directory: &str,
     directory: &Path,
 ) -> Result<Vec<DatasetMount>> {
-    let resolved = mount_point(directory).unwrap_or_else(|_| directory.to_owned());
-    let line = mounted_at(&resolved).context("reading the mount table")?.filter(is_ours);
+    let resolved_directory = mount_point(directory).unwrap_or_else(|_| directory.to_owned());
+    let table_entry = mounted_at(&resolved_directory).context("reading the mount table")?.filter(is_ours);
     let mut names = Vec::new();
     // In the mount table, the source of a mount is `NAMESPACE/DATASET@UID`.
-    if let Some(dataset) = line.as_ref().and_then(|line| line.source.split(['/', '@']).nth(1)) {
+    if let Some(dataset) = table_entry.as_ref().and_then(|table_entry| table_entry.source.split(['/', '@']).nth(1)) {
         // The name depends on whether the user wrote the directory with a trailing slash, so try both.
-        let plain = directory.to_string_lossy().trim_end_matches('/').to_owned();
+        let without_slash = directory.to_string_lossy().trim_end_matches('/').to_owned();
         for cluster in local_clusters(client, namespace, dataset, States::Any).await? {
             let spec = DatasetMountSpec { dataset: dataset.to_owned(), cluster, ..DatasetMountSpec::default() };
             names.extend(
-                [plain.clone(), format!("{plain}/")]
+                [without_slash.clone(), format!("{without_slash}/")]
                     .map(|directory| mount_name(&DatasetMountSpec { directory, ..spec.clone() })),
             );
         }
-    } else if in_path("mount", what).is_ok() {
-        names.push(what.to_owned());
+    } else if in_path("mount", name_or_directory).is_ok() {
+        names.push(name_or_directory.to_owned());
     }
-    let mut found = Vec::new();
+    let mut mounts = Vec::new();
     for name in names {
-        found.extend(objects::get::<DatasetMount>(client, namespace, &name).await?);
+        mounts.extend(objects::get::<DatasetMount>(client, namespace, &name).await?);
     }
-    Ok(found)
+    Ok(mounts)
 }
 
 /// Fails if `directory` is a file or is not empty, which this machine's agent would reject later. A missing directory
@@ -414,9 +415,9 @@ async fn best_cluster(client: &Client, namespace: &str, dataset: &str, mut names
             Err(error) if client::is_forbidden(&error) => None,
             location => location?,
         };
-        let cached = location.and_then(|location| location.status).map_or(0, |status| status.cached_bytes);
-        if best.as_ref().is_none_or(|(max, _)| cached > *max) {
-            best = Some((cached, name));
+        let cached_bytes = location.and_then(|location| location.status).map_or(0, |status| status.cached_bytes);
+        if best.as_ref().is_none_or(|(most_bytes, _)| cached_bytes > *most_bytes) {
+            best = Some((cached_bytes, name));
         }
     }
     match best {
@@ -460,7 +461,7 @@ async fn delete(client: &Client, namespace: &str, name: &str) -> Result<()> {
 /// Fails if the mount fails or is deleted, if one problem lasts longer than `GIVE_UP_AFTER`, or after `limit`.
 async fn until_mounted(client: &Client, namespace: &str, name: &str, limit: Duration) -> Result<DatasetMountStatus> {
     let mut last_message = String::new();
-    let waited = wait::until(limit, async |wait| {
+    let wait_result = wait::until(limit, async |wait| {
         let Some(mount) = objects::get::<DatasetMount>(client, namespace, name).await? else {
             bail!("DatasetMount {name} was deleted")
         };
@@ -482,9 +483,14 @@ async fn until_mounted(client: &Client, namespace: &str, name: &str, limit: Dura
         }
     })
     .await;
-    let timed_out = |_| anyhow!("the mount is not done after {limit:?}, and is given up; --timeout allows more time");
-    let waited = waited.and_then(|ended| ended.map_err(timed_out));
-    if last_message.is_empty() { waited } else { waited.with_context(|| format!("mounting: {last_message}")) }
+    let timeout_error =
+        |_| anyhow!("the mount is not done after {limit:?}, and is given up; --timeout allows more time");
+    let mount_result = wait_result.and_then(|outcome| outcome.map_err(timeout_error));
+    if last_message.is_empty() {
+        mount_result
+    } else {
+        mount_result.with_context(|| format!("mounting: {last_message}"))
+    }
 }
 
 /// Whether an entry of the mount table is a Fluvial mount or its placeholder.

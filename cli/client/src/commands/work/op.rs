@@ -107,14 +107,15 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
     let client = client::connect(kubeconfig).await?;
     match command {
         Command::List { namespace, all_namespaces, output } => {
-            let which =
+            let filter =
                 ObjectFilter { namespace: (!all_namespaces).then(|| namespace.of(&client)), ..ObjectFilter::default() };
-            let known = Kinds::discover(&client).await?;
-            let kinds: Vec<&Kind> = OPERATIONS.iter().map(|info| known.named(info.plural)).collect::<Result<_>>()?;
+            let served_kinds = Kinds::discover(&client).await?;
+            let kinds: Vec<&Kind> =
+                OPERATIONS.iter().map(|info| served_kinds.named(info.plural)).collect::<Result<_>>()?;
             if !matches!(output, get::Form::Table | get::Form::Wide) {
-                return get::show(&client, &kinds, which, output).await;
+                return get::show(&client, &kinds, filter, output).await;
             }
-            list::print(&client, &kinds, which, output == get::Form::Wide).await
+            list::print(&client, &kinds, filter, output == get::Form::Wide).await
         }
         Command::Describe { target: Target { name, namespace }, output } => {
             let namespace = namespace.of(&client);
@@ -129,10 +130,10 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
         Command::Delete(Target { name, namespace }) => {
             let namespace = namespace.of(&client);
             let info = operation::find(&client, namespace, &name).await?;
-            let pending = delete::remove(&client, &operation::path(info, namespace, &name)?).await?;
+            let terminating_object = delete::remove(&client, &operation::path(info, namespace, &name)?).await?;
             output::print(&format!(
                 "operation \"{name}\" {}",
-                if pending.is_some() { "is being deleted" } else { "deleted" }
+                if terminating_object.is_some() { "is being deleted" } else { "deleted" }
             ))
         }
         Command::Wait { name, namespace, timeout, output } => {
@@ -159,14 +160,14 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
         Command::Cancel { name, namespace } => {
             let namespace = namespace.of(&client);
             let cancelled = set_spec_flag(&client, namespace, &name, "cancel", true).await?;
-            let what = match outcome::work_of(&cancelled).as_str() {
+            let consequence = match outcome::work_of(&cancelled).as_str() {
                 "load" => "data already loaded stays cached",
                 "process" => "its process is stopped",
                 "sync" | "cutover" => "the files that it has copied stay",
                 "verify" => "it checks no more files",
                 _ => "its partial output is removed",
             };
-            output::print(&format!("operation \"{name}\" is being cancelled: {what}"))
+            output::print(&format!("operation \"{name}\" is being cancelled: {consequence}"))
         }
     }
 }
@@ -180,19 +181,19 @@ async fn reporters(client: &Client, namespace: &str, name: &str) -> Result<Vec<r
     let mut object = client::get(client, &operation::path(info, namespace, name)?, JSON).await?;
     // For a schedule, report on the run that ended last.
     if !object["status"]["runs"].is_null() {
-        let all = client::get(client, &objects::path(info, namespace, None), JSON).await?;
+        let operations = client::get(client, &objects::path(info, namespace, None), JSON).await?;
         let is_run = |run: &&Value| run["metadata"]["ownerReferences"][0]["uid"] == object["metadata"]["uid"];
-        let ended =
+        let finished_time =
             |run: &&Value| run["status"]["finishedTime"].as_str().and_then(|time| time.parse::<Timestamp>().ok());
-        let last = all["items"].as_array().into_iter().flatten().filter(is_run).max_by_key(ended);
-        object = last.with_context(|| format!("schedule \"{name}\" has not run yet"))?.clone();
+        let last_run = operations["items"].as_array().into_iter().flatten().filter(is_run).max_by_key(finished_time);
+        object = last_run.with_context(|| format!("schedule \"{name}\" has not run yet"))?.clone();
     }
     let name = object["metadata"]["name"].as_str().unwrap_or(name);
-    let steps = |part: &str| object[part]["steps"].as_array().into_iter().flatten();
+    let steps = |section: &str| object[section]["steps"].as_array().into_iter().flatten();
     // The kind and the name of the operation for each step of a flow that has started.
-    let started = steps("status").filter_map(|step| {
-        let declared = steps("spec").find(|declared| declared["name"] == step["name"])?;
-        Some((declared["kind"].as_str()?, step["operation"].as_str()?))
+    let started_steps = steps("status").filter_map(|step| {
+        let step_spec = steps("spec").find(|step_spec| step_spec["name"] == step["name"])?;
+        Some((step_spec["kind"].as_str()?, step["operation"].as_str()?))
     });
     // `None` for a kind that has no report.
     let to_reporter = |(kind, name)| {
@@ -200,17 +201,19 @@ async fn reporters(client: &Client, namespace: &str, name: &str) -> Result<Vec<r
             [&DataMigrate::INFO, &DataBackup::INFO, &DataRestore::INFO].into_iter().find(|info| info.kind == kind)?;
         Some(operation::path(info, namespace, name).map(Into::into))
     };
-    let mut reporters = started.chain([(info.kind, name)]).filter_map(to_reporter).collect::<Result<Vec<_>>>()?;
+    let mut reporters = started_steps.chain([(info.kind, name)]).filter_map(to_reporter).collect::<Result<Vec<_>>>()?;
     // A sync to several targets has one operation for each. With `--follow`, those are deleted after each pass.
     let targets = object["status"]["targets"].as_array().into_iter().flatten();
-    for part in targets.filter_map(|target| target["operation"].as_str()) {
-        let path = operation::path(info, namespace, part)?;
+    for part_name in targets.filter_map(|target| target["operation"].as_str()) {
+        let path = operation::path(info, namespace, part_name)?;
         match client::get(client, &path, JSON).await {
-            Ok(part) => {
-                let copy = part["status"]["plan"]["toUri"].as_str().map(str::to_owned);
+            Ok(part_object) => {
+                let copy = part_object["status"]["plan"]["toUri"].as_str().map(str::to_owned);
                 reporters.push(report::Reporter { path, copy });
             }
-            Err(failure) if failure.is_not_found() => eprintln!("warning: the report of the part {part} is deleted"),
+            Err(failure) if failure.is_not_found() => {
+                eprintln!("warning: the report of the part {part_name} is deleted")
+            }
             Err(failure) => return Err(failure.into()),
         }
     }

@@ -153,32 +153,32 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
         "see its caches with `fluvial describe placement {name_and_namespace}`, or change it with \
          `fluvial placement edit {name_and_namespace}`"
     );
-    let (made, outcome) = match create(&client, &namespace, &arguments.name, spec.clone()).await {
-        Ok(made) => (made, "created"),
+    let (placement, outcome) = match create(&client, &namespace, &arguments.name, spec.clone()).await {
+        Ok(placement) => (placement, "created"),
         Err(error) => {
             if !error.downcast_ref().is_some_and(client::Failure::is_already_exists) {
                 return Err(error);
             }
             // Repeating the same command succeeds. Only a different placement of this name is an error.
             let existing = objects::get::<Placement>(&client, &namespace, &arguments.name).await.ok().flatten();
-            let same =
-                existing.filter(|placement| placement.spec == spec && placement.metadata.deletion_timestamp.is_none());
-            (same.ok_or_else(|| client::advise_if_exists(error, &advice))?, "unchanged")
+            let identical_placement =
+                existing.filter(|other| other.spec == spec && other.metadata.deletion_timestamp.is_none());
+            (identical_placement.ok_or_else(|| client::advise_if_exists(error, &advice))?, "unchanged")
         }
     };
-    let created = format!("placement.fluvial.io/{} {outcome}", made.metadata.name);
+    let outcome_line = format!("placement.fluvial.io/{} {outcome}", placement.metadata.name);
     if !arguments.wait {
-        return arguments.print.print(&created, &made);
+        return arguments.print.print(&outcome_line, &placement);
     }
     if !arguments.print.is_object() {
-        output::print(&created)?;
+        output::print(&outcome_line)?;
     }
 
     // Wait until the caches are filled, and print them or the object.
-    let filling = Box::pin(filled(&client, &namespace, &arguments.name, arguments.timeout));
-    let Filled { status, locations } = interruptible(&format!("placement {name_and_namespace}"), filling).await?;
+    let until_filled = Box::pin(filled(&client, &namespace, &arguments.name, arguments.timeout));
+    let Filled { status, locations } = interruptible(&format!("placement {name_and_namespace}"), until_filled).await?;
     if arguments.print.is_object() {
-        return arguments.print.print("", &Placement { status: Some(status), ..made });
+        return arguments.print.print("", &Placement { status: Some(status), ..placement });
     }
     print_filled(&spec, &status, locations)
 }
@@ -305,52 +305,41 @@ async fn cache_progress(client: &Client, namespace: &str, path: &str) -> Result<
     }
     if status.clusters.is_empty() || status.datasets == 0 {
         let reasons: Vec<String> = status.reasons.iter().map(|(cluster, why)| format!("{cluster}: {why}")).collect();
-        let what = if status.datasets == 0 { "no dataset is selected" } else { "no cluster is selected" };
-        return Ok(Err(Incomplete::Waiting([vec![what.to_owned()], reasons].concat().join("; "))));
+        let problem_text = if status.datasets == 0 { "no dataset is selected" } else { "no cluster is selected" };
+        return Ok(Err(Incomplete::Waiting([vec![problem_text.to_owned()], reasons].concat().join("; "))));
     }
-    let all = objects::list::<CacheLocation>(client, namespace).await?;
-    let chosen = selected_datasets(client, namespace, &placement.spec.datasets).await?;
+    let locations = objects::list::<CacheLocation>(client, namespace).await?;
+    let datasets = selected_datasets(client, namespace, &placement.spec.datasets).await?;
     // The placement needs a cache of each dataset in each cluster. An entry stays `None` until its cache reports.
-    let mut wanted: BTreeMap<(String, String), Option<CacheLocation>> = BTreeMap::new();
-    for dataset in &chosen {
-        wanted.extend(status.clusters.iter().map(|cluster| ((dataset.clone(), cluster.clone()), None)));
+    let mut required_caches: BTreeMap<(String, String), Option<CacheLocation>> = BTreeMap::new();
+    for dataset in &datasets {
+        required_caches.extend(status.clusters.iter().map(|cluster| ((dataset.clone(), cluster.clone()), None)));
     }
-    for mut location in all {
+    for mut location in locations {
         // CacheLocations are updated shortly after the placement's status. Ignore a status that does not reflect this
         // placement yet.
         location.status = location.status.and_then(|status| status.for_placement(&placement));
         if location.status.is_some()
-            && let Some(slot) = wanted.get_mut(&(location.spec.dataset.clone(), location.spec.cluster.clone()))
+            && let Some(slot) = required_caches.get_mut(&(location.spec.dataset.clone(), location.spec.cluster.clone()))
         {
             *slot = Some(location);
         }
     }
     // Look for failures first, so that a cache that is still filling does not hide one that has failed.
-    for CacheLocation { spec, status, .. } in wanted.values().flatten() {
-        if let Some(problem) = status.as_ref().and_then(|status| status.claim_problem(&placement))
-            && problem.stalled
-        {
-            return Ok(Err(Incomplete::Failed(problem.describe(&spec.dataset, &spec.cluster))));
-        }
-        if let Some(status) = status
-            .as_ref()
-            .filter(|status| matches!(CachePhase::parse(&status.phase), Some(CachePhase::Failed | CachePhase::Partial)))
-        {
-            let why = format!("{} in {} is {}: {}", spec.dataset, spec.cluster, status.phase, status.message);
-            return Ok(Err(Incomplete::Failed(why)));
-        }
+    if let Some(why) = required_caches.values().flatten().find_map(|cache| failure_of(cache, &placement)) {
+        return Ok(Err(Incomplete::Failed(why)));
     }
 
     // Every cache must have reached the required phase. The first one that has not is the reason to wait.
     let required_phase = if placement.spec.is_on_demand() { CachePhase::OnDemand } else { CachePhase::Ready };
-    let mut ready = Vec::new();
-    for ((dataset, cluster), location) in wanted {
+    let mut filled_caches = Vec::new();
+    for ((dataset, cluster), location) in required_caches {
         let status = location.as_ref().and_then(|location| location.status.clone()).unwrap_or_default();
         match location {
             Some(location) if CachePhase::parse(&status.phase) >= Some(required_phase) => {
                 match status.claim_problem(&placement) {
                     Some(problem) => return Ok(Err(Incomplete::Waiting(problem.describe(&dataset, &cluster)))),
-                    None => ready.push(location),
+                    None => filled_caches.push(location),
                 }
             }
             _ => {
@@ -363,7 +352,20 @@ async fn cache_progress(client: &Client, namespace: &str, path: &str) -> Result<
             }
         }
     }
-    Ok(Ok(Filled { status, locations: ready }))
+    Ok(Ok(Filled { status, locations: filled_caches }))
+}
+
+/// Says why `cache` has failed to hold what `placement` asks for. Returns `None` if it has not failed.
+fn failure_of(cache: &CacheLocation, placement: &Placement) -> Option<String> {
+    let spec = &cache.spec;
+    let status = cache.status.as_ref()?;
+    if let Some(problem) = status.claim_problem(placement)
+        && problem.stalled
+    {
+        return Some(problem.describe(&spec.dataset, &spec.cluster));
+    }
+    let has_failed = matches!(CachePhase::parse(&status.phase), Some(CachePhase::Failed | CachePhase::Partial));
+    has_failed.then(|| format!("{} in {} is {}: {}", spec.dataset, spec.cluster, status.phase, status.message))
 }
 
 /// The names of the datasets in the namespace that `choice` selects.

@@ -127,8 +127,8 @@ fn new_operation(namespace: &str, arguments: &Arguments) -> Result<DataProcess> 
                 image: arguments.image.clone(),
                 command: Some(vec![arguments.interpreter.clone().unwrap_or_else(|| "/bin/sh".to_owned())]),
                 env: Some(env),
-                volumes: Some(volumes).filter(|all| !all.is_empty()),
-                volume_mounts: Some(mounts).filter(|all| !all.is_empty()),
+                volumes: Some(volumes).filter(|list| !list.is_empty()),
+                volume_mounts: Some(mounts).filter(|list| !list.is_empty()),
                 ..ScriptProcessor::default()
             };
             Processor { script: Some(script), ..Processor::default() }

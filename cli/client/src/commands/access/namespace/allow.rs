@@ -187,38 +187,39 @@ impl Wanted {
 /// Runs `fluvial namespace allow`: adds clusters, Storages, repositories and folders to the grants that apply to this
 /// namespace alone. With `--undo`, removes them instead.
 pub(super) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Result<()> {
-    let mut wanted = Wanted::parse(&arguments)?;
+    let mut wanted_places = Wanted::parse(&arguments)?;
     let namespace = &arguments.namespace;
     if let Some(problem) = NameRule::Dns1123Label.problem(namespace) {
         return Err(anyhow!("namespace \"{}\": {problem}", printable(namespace)));
     }
     let client = client::connect(kubeconfig).await?;
-    let own = AccessGrantSpec { namespaces: vec![namespace.clone()], ..AccessGrantSpec::default() };
+    let empty_spec = AccessGrantSpec { namespaces: vec![namespace.clone()], ..AccessGrantSpec::default() };
     if arguments.undo {
-        return take_back(&client, &own, &Wanted::named_by(&arguments)?).await;
+        return take_back(&client, &empty_spec, &Wanted::named_by(&arguments)?).await;
     }
 
     // Names and selectors that match nothing are allowed, but are probably mistakes.
-    warn_of_empty::<Cluster>(&client, &wanted.clusters.selectors).await;
-    warn_of_empty::<Storage>(&client, &wanted.storages.selectors).await;
-    warn_of_empty::<BackupRepository>(&client, &wanted.repositories.selectors).await;
-    warn_of_missing::<Namespace>(&client, &own.namespaces).await;
-    warn_of_missing::<Cluster>(&client, &wanted.clusters.names).await;
-    warn_of_missing::<Storage>(&client, &wanted.storages.names).await;
-    warn_of_missing::<BackupRepository>(&client, &wanted.repositories.names).await;
+    warn_of_empty::<Cluster>(&client, &wanted_places.clusters.selectors).await;
+    warn_of_empty::<Storage>(&client, &wanted_places.storages.selectors).await;
+    warn_of_empty::<BackupRepository>(&client, &wanted_places.repositories.selectors).await;
+    warn_of_missing::<Namespace>(&client, &empty_spec.namespaces).await;
+    warn_of_missing::<Cluster>(&client, &wanted_places.clusters.names).await;
+    warn_of_missing::<Storage>(&client, &wanted_places.storages.names).await;
+    warn_of_missing::<BackupRepository>(&client, &wanted_places.repositories.names).await;
 
     // Fill the grants `NAMESPACE`, `NAMESPACE.2` and so on, until nothing is left. A grant holds only one selector of
     // each kind, so several may be needed.
-    let mut number = 1;
+    let mut grant_number = 1;
     let mut conflicts = 0;
-    while wanted != Wanted::default() {
-        let name = if number == 1 { namespace.clone() } else { format!("{namespace}.{number}") };
-        let stored = objects::get::<AccessGrant>(&client, "", &name).await?;
-        let mut grant = stored.clone().unwrap_or_else(|| AccessGrant::new("", &name, own.clone()));
-        // Skip a grant that may apply to other namespaces too.
-        if name != OPEN && grant.spec.namespaces == own.namespaces && grant.spec.namespace_selector.is_none() {
-            let rest = wanted.clone().add_to(&mut grant.spec);
-            match store(&client, &grant, stored.as_ref()).await {
+    while wanted_places != Wanted::default() {
+        let name = if grant_number == 1 { namespace.clone() } else { format!("{namespace}.{grant_number}") };
+        let stored_grant = objects::get::<AccessGrant>(&client, "", &name).await?;
+        let mut grant = stored_grant.clone().unwrap_or_else(|| AccessGrant::new("", &name, empty_spec.clone()));
+        let is_for_this_namespace_alone =
+            grant.spec.namespaces == empty_spec.namespaces && grant.spec.namespace_selector.is_none();
+        if name != OPEN && is_for_this_namespace_alone {
+            let remaining_places = wanted_places.clone().add_to(&mut grant.spec);
+            match store(&client, &grant, stored_grant.as_ref()).await {
                 // Someone else has changed the grant meanwhile, so read it again and retry.
                 Err(error)
                     if conflicts < MAX_CONFLICTS && error.downcast_ref().and_then(Failure::code) == Some(409) =>
@@ -228,9 +229,9 @@ pub(super) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
                 }
                 outcome => output::print(&format!("accessgrant.fluvial.io/{name} {}", outcome?))?,
             }
-            wanted = rest;
+            wanted_places = remaining_places;
         }
-        number += 1;
+        grant_number += 1;
     }
     Ok(())
 }
@@ -238,36 +239,38 @@ pub(super) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
 /// Removes the `unwanted` clusters, Storages, repositories and paths from the grants that apply to this namespace
 /// alone.
 ///
-/// Fails without any change if one of them is not in those grants exactly as it was typed. `own` is an empty grant for
-/// the namespace.
-async fn take_back(client: &Client, own: &AccessGrantSpec, unwanted: &Wanted) -> Result<()> {
+/// Fails without any change if one of them is not in those grants exactly as it was typed. `empty_spec` is an empty
+/// grant for the namespace.
+async fn take_back(client: &Client, empty_spec: &AccessGrantSpec, unwanted: &Wanted) -> Result<()> {
     let grants = objects::list::<AccessGrant>(client, "").await?;
-    let is_own =
-        |grant: &&AccessGrant| grant.spec.namespaces == own.namespaces && grant.spec.namespace_selector.is_none();
+    let is_for_this_namespace_alone = |grant: &&AccessGrant| {
+        grant.spec.namespaces == empty_spec.namespaces && grant.spec.namespace_selector.is_none()
+    };
 
     // Compute the new grants first, and track which of the unwanted entries are in none of them.
-    let mut changed = Vec::new();
+    let mut changed_grants = Vec::new();
     let mut not_granted = unwanted.clone();
-    for stored in grants.iter().filter(is_own) {
-        let mut grant = stored.clone();
-        not_granted = not_granted.remove_from(&mut stored.spec.clone());
+    for stored_grant in grants.iter().filter(is_for_this_namespace_alone) {
+        let mut grant = stored_grant.clone();
+        not_granted = not_granted.remove_from(&mut stored_grant.spec.clone());
         unwanted.remove_from(&mut grant.spec);
-        if grant.spec != stored.spec {
-            changed.push((grant, stored));
+        if grant.spec != stored_grant.spec {
+            changed_grants.push((grant, stored_grant));
         }
     }
     ensure!(
         not_granted == Wanted::default(),
         "the namespace's own grants do not have all of these places, so none is taken back: see `fluvial get accessgrants`"
     );
-    for (grant, stored) in changed {
-        let outcome = store(client, &grant, Some(stored)).await?;
+    for (grant, stored_grant) in changed_grants {
+        let outcome = store(client, &grant, Some(stored_grant)).await?;
         output::print(&format!("accessgrant.fluvial.io/{} {outcome}", grant.metadata.name))?;
     }
 
     // Grants that are shared with other namespaces are not changed, but may still give access, so warn of them.
     let is_shared = |grant: &&AccessGrant| {
-        !is_own(grant) && grant.spec.namespaces.iter().any(|name| name == ALL || own.namespaces.contains(name))
+        !is_for_this_namespace_alone(grant)
+            && grant.spec.namespaces.iter().any(|name| name == ALL || empty_spec.namespaces.contains(name))
     };
     for grant in grants.iter().filter(is_shared) {
         eprintln!("warning: the AccessGrant {} is for this namespace too, and is unchanged", grant.metadata.name);

@@ -30,12 +30,12 @@ pub(super) async fn lines(client: &Client, rule: &CopyRule) -> Vec<Line> {
             vec![Line::new(Tone::Good, format!("Protected {datasets}: {copies} each."))]
         }
     };
-    let kept = match rule.spec.keep_seconds() {
+    let retention_clause = match rule.spec.keep_seconds() {
         0 => String::new(),
         seconds => format!(", and keeping earlier versions for {}", keep_text(seconds)),
     };
     lines.push(Line::plain(format!(
-        "Following changes{kept}, until: fluvial delete copyrule {}{flag}",
+        "Following changes{retention_clause}, until: fluvial delete copyrule {}{flag}",
         rule.metadata.name
     )));
     lines
@@ -51,11 +51,11 @@ pub(super) fn keep_text(seconds: u32) -> String {
     }
 }
 
-/// The summary of a rule with a single dataset: its size, each copy, and the entries that were left out. `flag` is the
-/// namespace option for suggested commands.
-fn single_dataset_lines(rule: &CopyRule, dataset: &Dataset, flag: &str) -> Vec<Line> {
-    let unknown = DatasetStatus::default();
-    let status = dataset.status.as_ref().unwrap_or(&unknown);
+/// The summary of a rule with a single dataset: its size, each copy, and the entries that were left out.
+/// `namespace_option` is appended to suggested commands.
+fn single_dataset_lines(rule: &CopyRule, dataset: &Dataset, namespace_option: &str) -> Vec<Line> {
+    let empty_status = DatasetStatus::default();
+    let status = dataset.status.as_ref().unwrap_or(&empty_status);
     let name = &dataset.metadata.name;
     // A dataset that a command created for a folder or URI is shown by that location, since the user never chose its
     // name.
@@ -66,23 +66,23 @@ fn single_dataset_lines(rule: &CopyRule, dataset: &Dataset, flag: &str) -> Vec<L
     let files = output::count(status.files, "file", "files");
     let copies = output::count(rule.spec.copies.into(), "copy", "copies");
     let size = output::bytes(status.total_bytes);
-    let start = format!("Protected {source} ({files}, {size}) with {copies} of version {}:", status.version);
-    let mut lines = vec![Line::new(Tone::Good, start)];
+    let headline = format!("Protected {source} ({files}, {size}) with {copies} of version {}:", status.version);
+    let mut lines = vec![Line::new(Tone::Good, headline)];
 
     // List the copies in the rule's Storages. A copy that differs from the source gets a warning.
-    let states = status
+    let rule_states = status
         .protection
         .iter()
         .flat_map(|protection| &protection.rules)
         .filter(|state| state.rule == rule.metadata.name);
-    for storage in states.flat_map(|state| &state.storages) {
+    for storage in rule_states.flat_map(|state| &state.storages) {
         // A Storage may hold other copies of the dataset, so if the rule names a path there, list only the copy at that
         // path.
         let path = rule.spec.storages.paths.get(storage).map_or("", |path| path.trim_matches('/'));
-        let is_own = |dataset_copy: &&DatasetCopy| {
+        let is_copy_of_rule = |dataset_copy: &&DatasetCopy| {
             dataset_copy.storage == *storage && (path.is_empty() || dataset_copy.uri.ends_with(&format!("/{path}")))
         };
-        lines.extend(status.homes.iter().filter(is_own).map(copy_line));
+        lines.extend(status.homes.iter().filter(is_copy_of_rule).map(copy_line));
     }
     if lines.iter().any(|line| line.tone == Tone::Warning) {
         let sql = format!("select path, message from copy_entries where dataset = '{name}'");
@@ -92,10 +92,12 @@ fn single_dataset_lines(rule: &CopyRule, dataset: &Dataset, flag: &str) -> Vec<L
     // List the entries that the scan left out of the dataset, such as sockets.
     if let Some(report) = status.report.as_ref().filter(|report| report.left_out > 0) {
         lines.push(Line::new(Tone::Warning, "The source also has entries that no version can hold:"));
-        let (causes, is_whole) = outcome::causes(&[report], CAUSES);
+        let (causes, names_every_file) = outcome::causes(&[report], CAUSES);
         lines.extend(causes);
         lines.extend(
-            (!is_whole).then(|| Line::new(Tone::Faint, format!("To list them: fluvial dataset report {name}{flag}"))),
+            (!names_every_file).then(|| {
+                Line::new(Tone::Faint, format!("To list them: fluvial dataset report {name}{namespace_option}"))
+            }),
         );
     }
     lines

@@ -64,44 +64,51 @@ pub(super) async fn run(client: &Client, Adopt { name, dry_run, output: form }: 
     paging_result?;
 
     // Sum up: each copy was adopted, was known already, or was skipped.
-    let count = |outcome: &str| copies.iter().filter(|copy| copy.outcome == outcome).count() as u64;
-    let adopted = count(ADOPTED);
-    let known = count(KNOWN);
-    if adopted > 0 {
+    let count_outcome = |outcome: &str| copies.iter().filter(|copy| copy.outcome == outcome).count() as u64;
+    let adopted_count = count_outcome(ADOPTED);
+    let known_count = count_outcome(KNOWN);
+    if adopted_count > 0 {
         eprintln!(
             "warning: adopted copies pass to this fleet; if the fleet that made them still runs, it can no longer update or \
              repair them"
         );
     }
     if form == Form::Table {
-        let adopted_copies = output::count(adopted, "copy", "copies");
+        let adopted_copies = output::count(adopted_count, "copy", "copies");
         let verb = if dry_run { "would be " } else { "" };
-        let advice =
-            if adopted > 0 && !dry_run { "; their files were listed, and `fluvial verify` reads them" } else { "" };
+        let advice = if adopted_count > 0 && !dry_run {
+            "; their files were listed, and `fluvial verify` reads them"
+        } else {
+            ""
+        };
         output::print(&if copies.is_empty() {
             format!("storage \"{name}\" has no described copies; its --uri must be that of the Storage that made them")
         } else {
-            format!("storage \"{name}\": {adopted_copies} {verb}adopted, {known} known already{advice}")
+            format!("storage \"{name}\": {adopted_copies} {verb}adopted, {known_count} known already{advice}")
         })?;
     }
-    let skipped = copies.len() as u64 - adopted - known;
-    ensure!(skipped == 0, "{} in storage \"{name}\" cannot be adopted", output::count(skipped, "copy", "copies"));
+    let skipped_count = copies.len() as u64 - adopted_count - known_count;
+    ensure!(
+        skipped_count == 0,
+        "{} in storage \"{name}\" cannot be adopted",
+        output::count(skipped_count, "copy", "copies")
+    );
     Ok(())
 }
 
 /// Requests the adoption page by page, and appends the results to `copies`. After a failure, `copies` still has the
 /// earlier pages.
 async fn adopt_all_pages(client: &Client, path: &str, dry_run: bool, copies: &mut Vec<Adoption>) -> Result<()> {
-    let mut next: Option<String> = None;
+    let mut continue_token: Option<String> = None;
     loop {
         let mut parameters = if dry_run { vec![("dryRun", "All")] } else { Vec::new() };
-        parameters.extend(next.as_deref().map(|token| ("continue", token)));
-        let page = client::with_query(path, parameters);
-        let page = client::write(client, http::Method::POST, &page, None).await?;
-        let page: Page = serde_json::from_value(page).context("reading the hub's response")?;
+        parameters.extend(continue_token.as_deref().map(|token| ("continue", token)));
+        let url = client::with_query(path, parameters);
+        let response = client::write(client, http::Method::POST, &url, None).await?;
+        let page: Page = serde_json::from_value(response).context("reading the hub's response")?;
         copies.extend(page.copies);
-        next = page.next;
-        if next.is_none() {
+        continue_token = page.next;
+        if continue_token.is_none() {
             return Ok(());
         }
     }

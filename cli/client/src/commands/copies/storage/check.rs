@@ -79,10 +79,14 @@ pub(super) async fn run(client: &Client, Check { name, cluster, output: form }: 
     if clusters.is_empty() {
         // Check on the Storage's own cluster first. The others to check are those that lend it their cloud identity
         // (`lent_on`), or else those that cache its datasets.
-        let own = ask(client, &name, &[("full", "true")]).await?;
-        clusters = if own.lent_on.is_empty() { caching_clusters(client, &name).await? } else { own.lent_on.clone() };
-        clusters.remove(&own.cluster);
-        answers.push(own);
+        let own_cluster_answer = ask(client, &name, &[("full", "true")]).await?;
+        clusters = if own_cluster_answer.lent_on.is_empty() {
+            caching_clusters(client, &name).await?
+        } else {
+            own_cluster_answer.lent_on.clone()
+        };
+        clusters.remove(&own_cluster_answer.cluster);
+        answers.push(own_cluster_answer);
     }
     let check_on = async |cluster: String| {
         let answer = ask(client, &name, &[("full", "true"), ("cluster", &cluster)]).await;
@@ -90,9 +94,10 @@ pub(super) async fn run(client: &Client, Check { name, cluster, output: form }: 
     };
     answers.extend(futures::stream::iter(clusters).map(check_on).buffered(CONCURRENCY).collect::<Vec<_>>().await);
 
-    let failed = answers.iter().filter(|answer| answer.writable != Some(true));
-    let problems: Vec<_> =
-        failed.map(|check| format!("on cluster \"{}\": {}", check.cluster, output::plain(&check.message))).collect();
+    let failed_checks = answers.iter().filter(|answer| answer.writable != Some(true));
+    let problems: Vec<_> = failed_checks
+        .map(|check| format!("on cluster \"{}\": {}", check.cluster, output::plain(&check.message)))
+        .collect();
     if form == Form::Table {
         print_calls(&answers)?;
     } else {

@@ -77,37 +77,40 @@ async fn wait_until_drained(client: &Client, name: &str, limit: Duration) -> Res
          join datasets d on d.namespace = h.namespace and d.name = h.dataset where h.storage = '{name}' \
          order by d.drain_stalled, h.namespace, h.dataset limit {NAMED}"
     );
-    let not_yet = format!("Storage {name} cannot go yet, and is still being drained");
-    let drained = wait::until(limit, async |_| {
+    let not_drained_message = format!("Storage {name} cannot go yet, and is still being drained");
+    let until_drained = wait::until(limit, async |_| {
         let storage = objects::require::<Storage>(client, "", name).await?;
         let status = storage.status.unwrap_or_default();
-        let left: Vec<RemainingCopy> =
+        let remaining_copies: Vec<RemainingCopy> =
             serde_json::from_slice(&query::ask(client, &sql, Form::Json, "linearizable").await?)?;
         if !storage.spec.draining {
             bail!("the drain of Storage {name} was undone meanwhile");
-        } else if status.homes == 0 && left.is_empty() && status.observed_generation == storage.metadata.generation {
+        } else if status.homes == 0
+            && remaining_copies.is_empty()
+            && status.observed_generation == storage.metadata.generation
+        {
             return Ok(Check::Done(()));
         }
 
         // Copies remain. Name one of them as progress, or several in the error if the drain has stalled.
-        let describe = |left: &RemainingCopy| {
-            format!("; {}/{}: {}", left.namespace, left.dataset, left.problem.as_deref().unwrap_or("moving"))
+        let describe = |copy: &RemainingCopy| {
+            format!("; {}/{}: {}", copy.namespace, copy.dataset, copy.problem.as_deref().unwrap_or("moving"))
         };
         let is_stalled = status.conditions.iter().any(|condition| {
             condition.kind == DRAINED
                 && condition.reason == STALLED
                 && condition.observed_generation == storage.metadata.generation
         });
-        let details: String = left.iter().take(if is_stalled { NAMED } else { 1 }).map(describe).collect();
+        let details: String = remaining_copies.iter().take(if is_stalled { NAMED } else { 1 }).map(describe).collect();
         let progress = format!(
             "{} left, {}{details}",
             output::count(status.homes, "copy", "copies"),
             output::bytes(status.used_bytes)
         );
         if is_stalled {
-            bail!("{not_yet}: {}", output::plain(&progress));
+            bail!("{not_drained_message}: {}", output::plain(&progress));
         }
         Ok(Check::Waiting(progress))
     });
-    drained.await?.map_err(|why| anyhow!("{not_yet}{why}"))
+    until_drained.await?.map_err(|why| anyhow!("{not_drained_message}{why}"))
 }

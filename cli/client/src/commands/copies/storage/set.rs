@@ -52,10 +52,10 @@ pub(super) async fn run(client: &Client, Set { name, cluster, options }: Set) ->
     // Choose the Secret's namespace. A Secret that an earlier release put in `OLD_NAMESPACE` is updated in place,
     // because other objects may refer to it too.
     let mut references = storage.spec.encrypt_options;
-    let old = secret_of(OLD_NAMESPACE, &name, BTreeMap::new());
-    let mut used = references.iter().map(|option| &option.value_from.secret_key_ref);
+    let old_secret = secret_of(OLD_NAMESPACE, &name, BTreeMap::new());
+    let mut secret_keys = references.iter().map(|option| &option.value_from.secret_key_ref);
     let uses_old_secret =
-        used.any(|used| used.name == old.name() && matches!(used.namespace.as_str(), "" | OLD_NAMESPACE));
+        secret_keys.any(|key| key.name == old_secret.name() && matches!(key.namespace.as_str(), "" | OLD_NAMESPACE));
     let namespace =
         if uses_old_secret || secret.is_empty() { OLD_NAMESPACE } else { fleet_keys::namespace(client).await? };
     if uses_old_secret && !secret.is_empty() {
@@ -64,7 +64,8 @@ pub(super) async fn run(client: &Client, Set { name, cluster, options }: Set) ->
 
     // Build the patch. Each given option replaces any earlier reference to a Secret under the same name.
     references.retain(|option| !secret.contains_key(&option.name) && !plain.contains_key(&option.name));
-    references.extend(secret_of(namespace, &name, secret.clone()).references(true));
+    let with_namespace = true;
+    references.extend(secret_of(namespace, &name, secret.clone()).references(with_namespace));
     let mut patch = json!({ "spec": { "options": plain, "encryptOptions": references } });
     // An option that is now secret must leave the plain options; null removes it in a merge patch.
     secret.keys().for_each(|key| patch["spec"]["options"][key] = serde_json::Value::Null);
@@ -75,13 +76,13 @@ pub(super) async fn run(client: &Client, Set { name, cluster, options }: Set) ->
     if !secret.is_empty() {
         // Make a dry run of the patch first, so that a refusal leaves the Secret as it was. Then add the new values to
         // the stored ones.
-        let trial = client::with_query(&path, [("dryRun", "All")]);
-        let owner = client::write(client, Method::PATCH, &trial, Some((MERGE_PATCH, &patch))).await?;
+        let dry_run_path = client::with_query(&path, [("dryRun", "All")]);
+        let owner = client::write(client, Method::PATCH, &dry_run_path, Some((MERGE_PATCH, &patch))).await?;
         let mut values = secret_of(namespace, &name, BTreeMap::new()).stored(client).await?;
         values.extend(secret);
-        let stored = secret_of(namespace, &name, values);
-        stored.store(client).await?;
-        stored.set_owner(client, &owner).await?;
+        let merged_secret = secret_of(namespace, &name, values);
+        merged_secret.store(client).await?;
+        merged_secret.set_owner(client, &owner).await?;
     }
     client::write(client, Method::PATCH, &path, Some((MERGE_PATCH, &patch))).await?;
     output::print(&format!("storage.fluvial.io/{name} configured"))?;

@@ -56,22 +56,28 @@ impl Requested {
         repair: bool,
         print: fn(&str) -> Result<()>,
     ) -> Result<()> {
-        let mut damaged = 0;
-        let mut verified = 0;
+        let mut damaged_files = 0;
+        let mut verified_caches = 0;
         for CacheLocation { metadata, spec, .. } in &self.caches {
-            let what = format!("the verification of the cache in {}", spec.cluster);
-            let evaluate = |cache: Option<CacheLocation>| match cache {
-                Some(cache) => self.final_result(&what, cache.status.unwrap_or_default(), repair),
+            let description = format!("the verification of the cache in {}", spec.cluster);
+            let result_if_final = |cache: Option<CacheLocation>| match cache {
+                Some(cache) => self.final_result(&description, cache.status.unwrap_or_default(), repair),
                 None => Ok(Some(CacheVerification { skipped: "it has been removed".to_owned(), ..Default::default() })),
             };
-            let found = objects::until(client, &metadata.namespace, &metadata.name, limit, &what, evaluate).await?;
-            damaged += found.damaged;
-            verified += usize::from(found.skipped.is_empty());
-            print(&format!("cache in {}: {}", spec.cluster, output::plain(&describe(&found))))?;
+            let verification =
+                objects::until(client, &metadata.namespace, &metadata.name, limit, &description, result_if_final)
+                    .await?;
+            damaged_files += verification.damaged;
+            verified_caches += usize::from(verification.skipped.is_empty());
+            print(&format!("cache in {}: {}", spec.cluster, output::plain(&describe(&verification))))?;
         }
-        ensure!(repair || damaged == 0, "the caches had damaged files");
-        if verified < self.caches.len() {
-            eprintln!("warning: {} of {} caches were not verified", self.caches.len() - verified, self.caches.len());
+        ensure!(repair || damaged_files == 0, "the caches had damaged files");
+        if verified_caches < self.caches.len() {
+            eprintln!(
+                "warning: {} of {} caches were not verified",
+                self.caches.len() - verified_caches,
+                self.caches.len()
+            );
         }
         Ok(())
     }
@@ -108,10 +114,13 @@ fn describe(CacheVerification { files, bytes, damaged, damaged_paths, skipped, .
     if !skipped.is_empty() {
         return format!("not verified, because {skipped}");
     }
-    let read = format!("{files} {}, {}", if *files == 1 { "file" } else { "files" }, human_bytes(*bytes));
-    let more = if *damaged > damaged_paths.len() as u64 { ", …" } else { "" };
+    let amount_read = format!("{files} {}, {}", if *files == 1 { "file" } else { "files" }, human_bytes(*bytes));
+    let ellipsis = if *damaged > damaged_paths.len() as u64 { ", …" } else { "" };
     match damaged {
-        0 => format!("intact ({read})"),
-        _ => format!("{damaged} damaged of {read}, removed to be fetched again: {}{more}", damaged_paths.join(", ")),
+        0 => format!("intact ({amount_read})"),
+        _ => format!(
+            "{damaged} damaged of {amount_read}, removed to be fetched again: {}{ellipsis}",
+            damaged_paths.join(", ")
+        ),
     }
 }

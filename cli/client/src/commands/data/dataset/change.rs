@@ -86,13 +86,13 @@ pub struct Annotate {
 /// text removes its annotation.
 pub(super) async fn annotate(client: &Client, arguments: Annotate) -> Result<()> {
     let Annotate { name, owner, description, read_contents, namespace } = arguments;
-    let given = [
+    let annotation_values = [
         (OWNER, owner),
         (DESCRIPTION, description),
         (annotations::READ_CONTENTS, read_contents.map(|reads| reads.to_string())),
     ];
     let mut changes = BTreeMap::new();
-    for (key, value) in given {
+    for (key, value) in annotation_values {
         let Some(text) = value else { continue };
         // An empty text becomes null, which removes the annotation in a merge patch.
         changes.insert(key, if text.is_empty() { None } else { Some(text) });
@@ -114,22 +114,14 @@ pub(super) async fn set_source(client: &Client, arguments: SetSource) -> Result<
     let name = &arguments.name;
     let options = arguments.options.sorted()?;
     let dataset = objects::require::<Dataset>(client, namespace, name).await?;
-    let old = &dataset.spec.mounts;
+    let old_mounts = &dataset.spec.mounts;
 
     // Compute the new sources (the `mounts` of the spec).
-    let mut mounts = if arguments.mounts.is_empty() { old.clone() } else { mounts::read(&arguments.mounts)? };
+    let mut mounts = if arguments.mounts.is_empty() { old_mounts.clone() } else { mounts::read(&arguments.mounts)? };
     let new_secret = options_secret(namespace, name, options.secret.clone());
     let all_local = mounts.iter().all(|mount| scheme(mount) == "file");
     for mount in &mut mounts {
-        // A source that replaces another at the same path inherits its settings. If the kind of store changes, the
-        // options no longer apply, and only the filters are inherited.
-        if let Some(old) = old.iter().find(|old| old.tree_path() == mount.tree_path()) {
-            *mount = if scheme(old) == scheme(mount) {
-                Mount { mount_point: mount.mount_point.clone(), ..old.clone() }
-            } else {
-                Mount { include: old.include.clone(), exclude: old.exclude.clone(), ..mount.clone() }
-            };
-        }
+        inherit_settings(mount, old_mounts);
         if arguments.clear_filters {
             mount.include.clear();
             mount.exclude.clear();
@@ -140,7 +132,8 @@ pub(super) async fn set_source(client: &Client, arguments: SetSource) -> Result<
         if all_local || scheme(mount) != "file" {
             mount.options.extend(options.plain.clone());
             mount.encrypt_options.retain(|option| !options.secret.contains_key(&option.name));
-            mount.encrypt_options.extend(new_secret.references(false));
+            let with_namespace = false;
+            mount.encrypt_options.extend(new_secret.references(with_namespace));
         }
     }
 
@@ -161,8 +154,8 @@ pub(super) async fn set_source(client: &Client, arguments: SetSource) -> Result<
     if has_secrets {
         // Make a dry run of the patch first, so that a refusal leaves the Secret as it was. Then store the Secret
         // before the real patch, whose scan needs the new keys.
-        let trial = client::with_query(&path, [("dryRun", "All")]);
-        let dataset = client::write(client, Method::PATCH, &trial, Some((MERGE_PATCH, &patch))).await?;
+        let dry_run_path = client::with_query(&path, [("dryRun", "All")]);
+        let dataset = client::write(client, Method::PATCH, &dry_run_path, Some((MERGE_PATCH, &patch))).await?;
         let mut values = new_secret.stored(client).await?;
         values.extend(options.secret);
         let secret = options_secret(namespace, name, values);
@@ -172,11 +165,11 @@ pub(super) async fn set_source(client: &Client, arguments: SetSource) -> Result<
 
     // Apply the patch, and warn of its side effects.
     client::write(client, Method::PATCH, &path, Some((MERGE_PATCH, &patch))).await?;
-    let outcome = if mounts == *old && scan_request.is_empty() { "unchanged" } else { "configured" };
+    let outcome = if mounts == *old_mounts && scan_request.is_empty() { "unchanged" } else { "configured" };
     output::print(&format!("dataset.data.fluid.io/{name} {outcome}"))?;
-    let asked =
+    let requested_changes =
         Asked { mounts: !arguments.mounts.is_empty(), secrets: has_secrets, no_filters: arguments.clear_filters };
-    for warning in consequences::of(&dataset, &mounts, asked) {
+    for warning in consequences::of(&dataset, &mounts, requested_changes) {
         eprintln!("warning: {}", output::plain(&warning));
     }
     if arguments.wait {
@@ -185,39 +178,54 @@ pub(super) async fn set_source(client: &Client, arguments: SetSource) -> Result<
     Ok(())
 }
 
+/// Gives `mount` the settings of the source that it replaces at the same path, if there is one.
+///
+/// If the kind of store changes, the options no longer apply, and only the filters are inherited.
+fn inherit_settings(mount: &mut Mount, old_mounts: &[Mount]) {
+    let Some(old_mount) = old_mounts.iter().find(|old| old.tree_path() == mount.tree_path()) else { return };
+    *mount = if scheme(old_mount) == scheme(mount) {
+        Mount { mount_point: mount.mount_point.clone(), ..old_mount.clone() }
+    } else {
+        Mount { include: old_mount.include.clone(), exclude: old_mount.exclude.clone(), ..mount.clone() }
+    };
+}
+
 /// Renames a dataset: creates a new one with the same spec and secrets, moves everything over, and deletes the old one.
 pub(super) async fn rename(client: &Client, Rename { name, new_name, namespace }: Rename) -> Result<()> {
     let namespace = in_path("namespace", namespace.of(client))?;
-    let old: Dataset = objects::require(client, namespace, &name).await?;
-    check_unused(client, &old).await.with_context(|| format!("dataset \"{name}\" cannot be renamed"))?;
-    let mut new = Dataset::new(namespace, in_path("dataset", &new_name)?, old.spec.clone());
-    new.metadata.labels.clone_from(&old.metadata.labels);
-    new.metadata.annotations.clone_from(&old.metadata.annotations);
-    new.metadata.annotations.remove(LAST_APPLIED);
+    let old_dataset: Dataset = objects::require(client, namespace, &name).await?;
+    check_unused(client, &old_dataset).await.with_context(|| format!("dataset \"{name}\" cannot be renamed"))?;
+    let mut new_dataset = Dataset::new(namespace, in_path("dataset", &new_name)?, old_dataset.spec.clone());
+    new_dataset.metadata.labels.clone_from(&old_dataset.metadata.labels);
+    new_dataset.metadata.annotations.clone_from(&old_dataset.metadata.annotations);
+    new_dataset.metadata.annotations.remove(LAST_APPLIED);
     // Record the old owner explicitly. Otherwise the user who renames the dataset would own it, as its new creator.
-    new.metadata.annotations.extend(old.metadata.owner().map(|owner| (OWNER.to_owned(), owner.to_owned())));
+    new_dataset
+        .metadata
+        .annotations
+        .extend(old_dataset.metadata.owner().map(|owner| (OWNER.to_owned(), owner.to_owned())));
     // Drop any request to compute digests. The old dataset has handled it already, but the new one would take it for a
     // fresh request.
-    new.metadata.annotations.remove(annotations::DIGESTS_REQUESTED);
+    new_dataset.metadata.annotations.remove(annotations::DIGESTS_REQUESTED);
 
     // Copy the secret options into a Secret for the new name, and point the spec's references at it.
     let old_secret = options_secret(namespace, &name, BTreeMap::new());
-    let values = old_secret.stored(client).await?;
-    let secret = options_secret(namespace, &new_name, values.clone());
-    let of_mounts = new.spec.mounts.iter_mut().flat_map(|mount| &mut mount.encrypt_options);
-    for option in of_mounts.chain(&mut new.spec.shared_encrypt_options) {
+    let secret_values = old_secret.stored(client).await?;
+    let new_secret = options_secret(namespace, &new_name, secret_values.clone());
+    let mount_options = new_dataset.spec.mounts.iter_mut().flat_map(|mount| &mut mount.encrypt_options);
+    for option in mount_options.chain(&mut new_dataset.spec.shared_encrypt_options) {
         let reference = &mut option.value_from.secret_key_ref;
-        if reference.name == old_secret.name() && values.contains_key(&reference.key) {
-            secret.name().clone_into(&mut reference.name);
+        if reference.name == old_secret.name() && secret_values.contains_key(&reference.key) {
+            new_secret.name().clone_into(&mut reference.name);
         }
     }
 
     // Create the new dataset, and only then move everything over and delete the old one.
-    let object = new.to_value().context("writing the dataset as JSON")?;
+    let object = new_dataset.to_value().context("writing the dataset as JSON")?;
     let created =
-        options::create_with(client, &objects::path(&Dataset::INFO, namespace, None), &object, &secret).await?;
-    let new = objects::decode::<Dataset>(&created)?;
-    move_to_new_dataset(client, &old, &new)
+        options::create_with(client, &objects::path(&Dataset::INFO, namespace, None), &object, &new_secret).await?;
+    let new_dataset = objects::decode::<Dataset>(&created)?;
+    move_to_new_dataset(client, &old_dataset, &new_dataset)
         .await
         .with_context(|| format!("\"{new_name}\" was created, but \"{name}\" still exists"))?;
     output::print(&format!("dataset.data.fluid.io/{name} renamed to {new_name}"))
@@ -262,11 +270,11 @@ async fn rename_in_list(
     old: &Dataset,
     new: &Dataset,
 ) -> Result<()> {
-    let old = &old.metadata.name;
-    let new = &new.metadata.name;
-    if names.contains(old) {
-        names.retain(|other| other != old && other != new);
-        names.push(new.clone());
+    let old_name = &old.metadata.name;
+    let new_name = &new.metadata.name;
+    if names.contains(old_name) {
+        names.retain(|name| name != old_name && name != new_name);
+        names.push(new_name.clone());
         let path = objects::path(info, &object.namespace, Some(&object.name));
         let patch = json!({ "spec": { "datasets": { "names": names } } });
         client::write(client, Method::PATCH, &path, Some((MERGE_PATCH, &patch))).await?;
@@ -294,9 +302,9 @@ async fn move_to_new_dataset(client: &Client, old: &Dataset, new: &Dataset) -> R
     match Shares::read(client, old).await {
         Ok(shares) if shares.subjects.is_empty() => {}
         Ok(shares) => {
-            let mut moved = Shares::read(client, new).await?;
-            moved.subjects = shares.subjects;
-            moved.save(client).await?;
+            let mut new_shares = Shares::read(client, new).await?;
+            new_shares.subjects = shares.subjects;
+            new_shares.save(client).await?;
         }
         Err(error) if client::is_forbidden(&error) => {
             eprintln!("warning: you may not read its shares, so they are not carried over")
@@ -308,20 +316,19 @@ async fn move_to_new_dataset(client: &Client, old: &Dataset, new: &Dataset) -> R
     }
     // Transfer the copies (`homes`) and the history of versions.
     if let Some(status) = old.status.as_ref().filter(|status| !status.homes.is_empty() || !status.versions.is_empty()) {
-        let copies = format!("{}/copies", path(namespace, name)?);
-        let transfer = client::with_query(&copies, [("to", new.metadata.name.as_str())]);
-        match client::write(client, Method::POST, &transfer, None).await {
+        let copies_path = format!("{}/copies", path(namespace, name)?);
+        let transfer_url = client::with_query(&copies_path, [("to", new.metadata.name.as_str())]);
+        match client::write(client, Method::POST, &transfer_url, None).await {
             Err(failure) if failure.code() == Some(403) && status.homes.is_empty() => {
                 eprintln!("warning: its history is not carried over: {failure}")
             }
             outcome => _ = outcome.context("transferring its copies and history")?,
         }
     }
+    let is_unprotected = old.status.as_ref().is_none_or(|status| status.protection.is_none());
     match rename_in_rules(client, old, new).await {
         // No rule protects the dataset, so it does not matter that the user may not access rules.
-        Err(error)
-            if client::is_forbidden(&error) && old.status.as_ref().is_none_or(|status| status.protection.is_none()) => {
-        }
+        Err(error) if client::is_forbidden(&error) && is_unprotected => {}
         Err(error) => eprintln!("warning: rules that name \"{name}\" no longer protect it: {error:#}"),
         Ok(()) => {}
     }

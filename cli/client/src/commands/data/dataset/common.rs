@@ -117,11 +117,11 @@ pub(super) async fn wait_for_digests(
 pub(crate) async fn scan_now(client: &Client, namespace: &str, name: &str) -> Result<()> {
     let url = format!("{}/scan", path(namespace, name)?);
     let scan = async {
-        let mut first = Some(client::write(client, Method::POST, &url, None).await?);
+        let mut first_answer = Some(client::write(client, Method::POST, &url, None).await?);
         // Poll until the scan is done. The hub delays each answer until then, but by at most a few seconds. The answer
         // to the POST serves as the first poll.
         wait::until(SCAN_TIMEOUT, async |_| {
-            let answer = match first.take() {
+            let answer = match first_answer.take() {
                 Some(answer) => answer,
                 None => client::get(client, &url, JSON).await?,
             };
@@ -133,14 +133,14 @@ pub(crate) async fn scan_now(client: &Client, namespace: &str, name: &str) -> Re
         })
         .await
     };
-    let code = |error: &anyhow::Error| error.downcast_ref().and_then(client::Failure::code);
-    // `why` says why the dataset may be out of date, or is `None` if the scan has succeeded.
-    let why = match scan.await {
+    let status_code = |error: &anyhow::Error| error.downcast_ref().and_then(client::Failure::code);
+    // `stale_reason` says why the dataset may be out of date, or is `None` if the scan has succeeded.
+    let stale_reason = match scan.await {
         Ok(Ok(warning)) => warning,
-        Err(error) if code(&error) == Some(403) => Some("you may not request a scan".to_owned()),
+        Err(error) if status_code(&error) == Some(403) => Some("you may not request a scan".to_owned()),
         // If there is no such dataset, the caller's next request reports that. Otherwise the hub is of an earlier
         // release and lacks the route, so request the scan by annotation.
-        Err(error) if code(&error) == Some(404) => {
+        Err(error) if status_code(&error) == Some(404) => {
             let Ok(Some(_)) = objects::get::<Dataset>(client, namespace, name).await else { return Ok(()) };
             let rescan = async {
                 let with_digests = false;
@@ -152,8 +152,11 @@ pub(crate) async fn scan_now(client: &Client, namespace: &str, name: &str) -> Re
         Err(error) => Some(error.to_string()),
         Ok(Err(_)) => Some(format!("the scan has not ended within {SCAN_TIMEOUT:?}")),
     };
-    if let Some(why) = why {
-        eprintln!("warning: this is dataset {name} as of its last scan, and its sources may have changed since: {why}");
+    if let Some(stale_reason) = stale_reason {
+        eprintln!(
+            "warning: this is dataset {name} as of its last scan, and its sources may have changed since: \
+             {stale_reason}"
+        );
     }
     Ok(())
 }
@@ -188,13 +191,13 @@ pub(crate) async fn scanned(
     client: &Client,
     namespace: &str,
     name: &str,
-    within: Duration,
+    timeout: Duration,
     request: &str,
 ) -> Result<DatasetStatus> {
     let path = path(namespace, name)?;
     let mut unreadable_since = None::<Instant>;
     let mut last_message = "its sources are being listed".to_owned();
-    let ended = wait::until(within, async |wait| {
+    let until_scanned = wait::until(timeout, async |wait| {
         let object = client::get(client, &path, JSON).await?;
         wait.watch(client, &path, &object);
         let dataset = objects::decode::<Dataset>(&object)?;
@@ -225,9 +228,9 @@ pub(crate) async fn scanned(
         }
         Ok(Check::Waiting(last_message.clone()))
     });
-    ended.await?.map_err(|why| {
+    until_scanned.await?.map_err(|why| {
         anyhow!(
-            "dataset \"{name}\" was not scanned within {within:?}{why}; the scan continues: look at its \
+            "dataset \"{name}\" was not scanned within {timeout:?}{why}; the scan continues: look at its \
              status with `fluvial describe dataset {name} -n {namespace}`"
         )
     })

@@ -81,32 +81,32 @@ pub(super) async fn download(client: &Client, version: Version<'_>, target: Path
 async fn copy(client: &Client, arguments: Arguments) -> Result<Copied> {
     let Arguments { source, destination, force, skip_existing, root, namespace } = arguments;
     let namespace = namespace.of(client);
-    let local = Path::new(&source);
-    let into = destination.to_str().filter(|text| text.contains(':')).and_then(split_dataset_path);
-    match (split_dataset_path(&source), into) {
+    let local_source = Path::new(&source);
+    let destination_in_dataset = destination.to_str().filter(|text| text.contains(':')).and_then(split_dataset_path);
+    match (split_dataset_path(&source), destination_in_dataset) {
         // Upload if the destination is `NAME:PATH`, unless the source could be a dataset too and is no local file.
-        (from, Some((dataset, path))) if from.is_none() || local.exists() => {
+        (source_in_dataset, Some((dataset, path))) if source_in_dataset.is_none() || local_source.exists() => {
             let (name, version) = common::name_and_version(dataset, root.as_deref())?;
             ensure!(version.is_none(), "a version never changes: copy to {name}:{path}");
             ensure!(!skip_existing, "--skip-existing is for downloads");
             let upload = Upload { client, source: format!("{}/source", common::path(namespace, name)?), force };
-            let Copied { files, bytes, target } = upload.copy(local, path).await?;
+            let Copied { files, bytes, target } = upload.copy(local_source, path).await?;
             Ok(Copied { files, bytes, target: format!("{name}:{target} (version {})", upload.scanned().await?) })
         }
         // Otherwise download, if the source can name a dataset.
         (Some((dataset, path)), _) => {
             let (name, version) = common::name_and_version(dataset, root.as_deref())?;
-            if into.is_some() {
+            if destination_in_dataset.is_some() {
                 eprintln!("warning: there is no local {source:?}, so it is a dataset and {destination:?} a local path");
             }
             explain_time(client, namespace, (name, version)).await;
             let version = version.unwrap_or_default();
-            let existing = match (force, skip_existing) {
+            let if_exists = match (force, skip_existing) {
                 (true, _) => Existing::Overwrite,
                 (_, true) => Existing::Skip,
                 _ => Existing::Refuse,
             };
-            let download = Download::open(client, common::path(namespace, name)?, version, existing).await?;
+            let download = Download::open(client, common::path(namespace, name)?, version, if_exists).await?;
             download.copy(name, path.trim_matches('/'), destination).await
         }
         (None, _) => bail!("neither {source:?} nor {destination:?} is in a dataset: write one as NAME:PATH"),

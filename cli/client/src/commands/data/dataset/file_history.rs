@@ -76,13 +76,14 @@ impl FileHistory<'_> {
         // Compare each entry with the one before it. `rows` are for the table, and `items` for JSON or YAML.
         let mut rows = Vec::new();
         let mut items = Vec::new();
-        let mut before = &Value::Null;
+        let mut latest_entry = &Value::Null;
         for (time, info, entry) in timeline {
-            let change = match (std::mem::replace(&mut before, entry), entry) {
+            let previous_entry = std::mem::replace(&mut latest_entry, entry);
+            let change = match (previous_entry, entry) {
                 (Value::Null, Value::Null) => continue,
                 (Value::Null, _) => "added",
                 (_, Value::Null) => "removed",
-                (before, _) if is_same(before, entry) => "same",
+                _ if is_same(previous_entry, entry) => "same",
                 _ => "changed",
             };
             let VersionInfo { version, kept_in, .. } = info;
@@ -104,10 +105,11 @@ impl FileHistory<'_> {
         if self.output != Form::Table {
             return output::value(&items.into(), self.output);
         }
+        let right_aligned = [3];
         output::print(&output::table(
             &["VERSION", "TIME", "CHANGE", "SIZE", "MODIFIED", "COPIES"].map(str::to_owned),
             rows,
-            &[3],
+            &right_aligned,
         ))
     }
 
@@ -148,7 +150,7 @@ impl FileHistory<'_> {
         let query = [("path", file)].into_iter().chain(arguments.dry_run.then_some(("dryRun", "All")));
         let url = client::with_query(&format!("{}/versions", path(namespace, name)?), query);
         let deadline = Instant::now() + arguments.timeout;
-        let accepted =
+        let until_accepted =
             wait::until(arguments.timeout, async |_| match client::write(client, Method::DELETE, &url, None).await {
                 Ok(answer) => Ok(Check::Done(answer)),
                 Err(failure) if failure.code() == Some(503) => Ok(Check::Waiting(failure.to_string())),
@@ -157,7 +159,7 @@ impl FileHistory<'_> {
                 Err(failure) => bail!("{failure}"),
             });
         let answer =
-            accepted.await?.map_err(|why| anyhow!("the hub has not confirmed the erasure of {file:?}{why}"))?;
+            until_accepted.await?.map_err(|why| anyhow!("the hub has not confirmed the erasure of {file:?}{why}"))?;
         let erasure: Erasure = serde_json::from_value(answer.clone()).context("reading the hub's response")?;
         if !arguments.dry_run {
             self.wait_for_copies(deadline).await?;
@@ -165,9 +167,9 @@ impl FileHistory<'_> {
 
         // Report which versions and copies are affected.
         if erasure.versions.is_empty() {
-            let cleaned =
+            let cleanup_note =
                 if arguments.dry_run { "" } else { "; the copies have deleted all bytes that no version needs" };
-            eprintln!("warning: no version of dataset \"{name}\" has {file:?}{cleaned}");
+            eprintln!("warning: no version of dataset \"{name}\" has {file:?}{cleanup_note}");
         }
         if self.output != Form::Table {
             return output::value(&answer, self.output);
@@ -176,9 +178,10 @@ impl FileHistory<'_> {
         }
         let verb = if arguments.dry_run { "would be" } else { "is" };
         let storages = erasure.storages.join(", ");
-        let storages = if storages.is_empty() { storages } else { format!(", and from the copies in {storages}") };
+        let copies_clause =
+            if storages.is_empty() { String::new() } else { format!(", and from the copies in {storages}") };
         let lines: String = erasure.versions.iter().map(erased_version_line).collect();
-        output::print(&format!("{file:?} {verb} erased from these versions{storages}:{lines}"))?;
+        output::print(&format!("{file:?} {verb} erased from these versions{copies_clause}:{lines}"))?;
         eprintln!(
             "note: this does not reach backups, caches, the same contents at other paths, earlier sources, or the old object \
              versions of a bucket"

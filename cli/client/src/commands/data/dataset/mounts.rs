@@ -76,18 +76,18 @@ impl Place {
 /// If a local folder does not exist, or an argument is empty.
 pub(super) fn read(texts: &[String]) -> Result<Vec<Mount>> {
     let mut mounts = texts.iter().map(|text| parse_source(text)).collect::<Result<Vec<Mount>>>()?;
-    if let [one] = mounts.as_mut_slice() {
-        if one.path.is_empty() {
-            "/".clone_into(&mut one.path);
+    if let [only_mount] = mounts.as_mut_slice() {
+        if only_mount.path.is_empty() {
+            "/".clone_into(&mut only_mount.path);
         }
         return Ok(mounts);
     }
     for mount in mounts.iter_mut().filter(|mount| mount.path.is_empty()) {
-        let point = mount.mount_point.trim_end_matches('/');
-        let last = point.rsplit('/').next().filter(|last| !last.is_empty() && !last.ends_with(':'));
-        let last =
-            last.with_context(|| format!("--source {0}: specify the path in the dataset: {0}=/PATH", redacted(point)))?;
-        mount.path = format!("/{last}");
+        let location = mount.mount_point.trim_end_matches('/');
+        let last_component = location.rsplit('/').next().filter(|last| !last.is_empty() && !last.ends_with(':'));
+        let directory_name = last_component
+            .with_context(|| format!("--source {0}: specify the path in the dataset: {0}=/PATH", redacted(location)))?;
+        mount.path = format!("/{directory_name}");
     }
     Ok(mounts)
 }

@@ -39,8 +39,8 @@ struct Located<'a> {
 
 /// Finds the datasets whose source or copy contains `place`, which is a local path or a URI.
 ///
-/// `elsewhere` names the clusters on other machines. Their folders do not count, even if they have the same path.
-fn locate<'a>(datasets: &'a [Dataset], place: &str, elsewhere: &[&str]) -> Result<Located<'a>> {
+/// `remote_clusters` names the clusters on other machines. Their folders do not count, even if they have the same path.
+fn locate<'a>(datasets: &'a [Dataset], place: &str, remote_clusters: &[&str]) -> Result<Located<'a>> {
     let parsed_place = location::parse(place);
     // Parsing a location resolves symbolic links and rejects some names. For a link or such a name, look up the nearest
     // folder above it instead, and append the rest of the path.
@@ -48,17 +48,17 @@ fn locate<'a>(datasets: &'a [Dataset], place: &str, elsewhere: &[&str]) -> Resul
     let needs_folder = !place.contains("://") && (path.is_symlink() || parsed_place.is_err());
     let split_at_folder =
         |folder: &Path| Some((location::parse(folder.to_str()?).ok()?, path.strip_prefix(folder).ok()?));
-    if needs_folder && let Some((folder, below)) = path.ancestors().skip(1).find_map(split_at_folder) {
-        let mut holders = holders(datasets, &folder, elsewhere);
+    if needs_folder && let Some((folder, relative_path)) = path.ancestors().skip(1).find_map(split_at_folder) {
+        let mut holders = holders(datasets, &folder, remote_clusters);
         for holder in &mut holders {
-            holder.path = Path::new(&holder.path).join(below).display().to_string();
+            holder.path = Path::new(&holder.path).join(relative_path).display().to_string();
         }
         if !holders.is_empty() {
-            return Ok(Located { holders, local: Some(Path::new(folder.path()).join(below)) });
+            return Ok(Located { holders, local: Some(Path::new(folder.path()).join(relative_path)) });
         }
     }
     let uri = parsed_place?;
-    Ok(Located { holders: holders(datasets, &uri, elsewhere), local: uri.is_folder().then(|| uri.path().into()) })
+    Ok(Located { holders: holders(datasets, &uri, remote_clusters), local: uri.is_folder().then(|| uri.path().into()) })
 }
 
 /// Runs `fluvial restore PATH`: finds the datasets whose source or copy contains the path, and restores it from the
@@ -66,12 +66,12 @@ fn locate<'a>(datasets: &'a [Dataset], place: &str, elsewhere: &[&str]) -> Resul
 pub(crate) async fn run(client: &Client, namespace: &str, request: Request<'_>) -> Result<()> {
     let machine = fluvial_mount::machine::id();
     let clusters = objects::list_visible::<Cluster>(client).await?;
-    let elsewhere = clusters.iter().filter(|cluster| cluster.machine().is_some_and(|other| other != machine));
-    let elsewhere: Vec<&str> = elsewhere.map(|cluster| cluster.metadata.name.as_str()).collect();
+    let on_other_machines = clusters.iter().filter(|cluster| cluster.machine().is_some_and(|other| other != machine));
+    let remote_clusters: Vec<&str> = on_other_machines.map(|cluster| cluster.metadata.name.as_str()).collect();
     let datasets = objects::list::<Dataset>(client, namespace).await?;
-    let typed = request.place.trim_end_matches('/');
-    let Located { holders, local } = locate(&datasets, typed, &elsewhere)?;
-    let place = if local.is_some() { typed.to_owned() } else { redacted(typed) };
+    let typed_place = request.place.trim_end_matches('/');
+    let Located { holders, local: local_path } = locate(&datasets, typed_place, &remote_clusters)?;
+    let place = if local_path.is_some() { typed_place.to_owned() } else { redacted(typed_place) };
     ensure!(
         !holders.is_empty(),
         "{place} lies in no source or copy that this fleet knows, so it has no earlier versions; `fluvial protect` keeps \
@@ -80,7 +80,7 @@ pub(crate) async fn run(client: &Client, namespace: &str, request: Request<'_>) 
     for Holder { dataset, path, is_copy } in &holders {
         let history = FileHistory { client, namespace, name: dataset, file: path, output: Form::Table };
         // Only a path in a source may be restored in place. In a copy, the next sync would undo the change.
-        let source_path = if *is_copy { None } else { local.as_deref() };
+        let source_path = if *is_copy { None } else { local_path.as_deref() };
         let request = Request { place: &place, ..request };
         if let Some(version) = choose_version(&history, &request, source_path).await? {
             return restore(&history, &request, source_path, &version).await;
@@ -101,29 +101,30 @@ async fn choose_version(
 ) -> Result<Option<Version>> {
     let FileHistory { client, namespace, name, file, .. } = *history;
     let place = request.place;
-    let all = list_versions(client, namespace, name, None).await?;
-    let Some(newest) = history.newest(&all).await? else { return Ok(None) };
+    let versions = list_versions(client, namespace, name, None).await?;
+    let Some(newest) = history.newest(&versions).await? else { return Ok(None) };
     if let Some(at) = request.at {
-        let named =
+        let requested_version =
             list_versions(client, namespace, name, Some(at)).await?.pop().context("the hub names no version")?;
-        let Version { number, time, .. } = named.version;
+        let Version { number, time, .. } = requested_version.version;
         ensure!(
             history.has(number).await?,
             "{place} is not in version {number} of {time:.0}; `fluvial dataset versions {name}:{file}` shows its history"
         );
-        return require_readable(named, place).map(Some);
+        return require_readable(requested_version, place).map(Some);
     }
-    if let Some(present) = source_path.and_then(|source_path| source_path.symlink_metadata().ok()) {
-        Box::pin(history.print(all)).await?;
+    if let Some(existing_metadata) = source_path.and_then(|source_path| source_path.symlink_metadata().ok()) {
+        Box::pin(history.print(versions)).await?;
         let folder = Path::new(place).parent().unwrap_or(Path::new(place)).display();
-        let refill = format!("; `fluvial dataset cp {name}@1:{file} {folder} --skip-existing` adds only what it lacks");
-        let refill = if present.is_dir() { refill.as_str() } else { "" };
-        bail!("{place} exists: choose one of its versions with --at, as in `--at yesterday` or `--at 1`{refill}");
+        let refill_advice =
+            format!("; `fluvial dataset cp {name}@1:{file} {folder} --skip-existing` adds only what it lacks");
+        let advice = if existing_metadata.is_dir() { refill_advice.as_str() } else { "" };
+        bail!("{place} exists: choose one of its versions with --at, as in `--at yesterday` or `--at 1`{advice}");
     }
     // Prefer the newest version whose files can still be read. It may be an older one that only an outdated copy still
     // has.
-    let readable: Vec<VersionInfo> = all.into_iter().filter(|info| info.readable).collect();
-    require_readable(history.newest(&readable).await?.unwrap_or(newest), place).map(Some)
+    let readable_versions: Vec<VersionInfo> = versions.into_iter().filter(|info| info.readable).collect();
+    require_readable(history.newest(&readable_versions).await?.unwrap_or(newest), place).map(Some)
 }
 
 /// Returns the version if its files can still be read, and otherwise an error that says so.
@@ -150,22 +151,22 @@ async fn restore(
     let Version { number, time, .. } = *version;
 
     // Choose the target. Without `--force`, an existing file stays, and the restored one is put beside it.
-    let real = source_path.unwrap_or(Path::new(place));
-    let file_name = real.file_name().and_then(|name| name.to_str()).unwrap_or(history.name);
+    let actual_path = source_path.unwrap_or(Path::new(place));
+    let file_name = actual_path.file_name().and_then(|name| name.to_str()).unwrap_or(history.name);
     let default_target = Path::new(if source_path.is_some() { place } else { file_name });
-    let is_beside = to.is_none() && !force && default_target.symlink_metadata().is_ok();
+    let is_beside_existing = to.is_none() && !force && default_target.symlink_metadata().is_ok();
     let target = match to {
         Some(to) => to.to_owned(),
-        None if is_beside => versioned_name(default_target, number)?,
+        None if is_beside_existing => versioned_name(default_target, number)?,
         // Download into the parent directory, where the file or directory gets its own name. If the target were the
         // directory that is being restored, the download would go inside it.
         None => source_path.and_then(Path::parent).unwrap_or(Path::new("")).join("."),
     };
-    let is_in_place = source_path.is_some() && to.is_none() && !is_beside;
+    let is_in_place = source_path.is_some() && to.is_none() && !is_beside_existing;
     if dry_run {
-        let result = if is_in_place { "in place".to_owned() } else { format!("to {}", target.display()) };
+        let destination_text = if is_in_place { "in place".to_owned() } else { format!("to {}", target.display()) };
         return output::say(&[
-            Line::plain(format!("Would restore {place} as of {time:.0} (version {number}) {result}.")),
+            Line::plain(format!("Would restore {place} as of {time:.0} (version {number}) {destination_text}.")),
             Line::plain("This was a dry run: nothing was changed."),
         ]);
     }
@@ -178,12 +179,14 @@ async fn restore(
         0 => String::new(),
         files => format!("; {}, {}", output::count(files, "file", "files"), output::bytes(copied.bytes)),
     };
-    let result = if is_in_place { String::new() } else { format!(" to {}", copied.target) };
-    let mut lines =
-        vec![Line::new(Tone::Good, format!("Restored {place} as of {time:.0} (version {number}{amount}){result}."))];
+    let destination_text = if is_in_place { String::new() } else { format!(" to {}", copied.target) };
+    let mut lines = vec![Line::new(
+        Tone::Good,
+        format!("Restored {place} as of {time:.0} (version {number}{amount}){destination_text}."),
+    )];
     if source_path.is_none() && to.is_none() {
         lines.push(Line::note("only a source folder is restored in place; to keep this, put it into the source"));
-    } else if is_beside {
+    } else if is_beside_existing {
         lines.push(Line::note(&format!("{place} stays as it is; --force replaces it")));
     }
     output::say(&lines)

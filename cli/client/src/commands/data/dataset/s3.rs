@@ -68,24 +68,25 @@ pub(super) async fn run(client: &Client, arguments: Arguments) -> Result<()> {
     let namespace = arguments.namespace.of(client);
     let names = &arguments.names;
     let format = arguments.format;
-    let mut all = Vec::new();
+    let mut accesses = Vec::new();
     for name in names {
-        all.push(request_access(client, &arguments, name).await?);
+        accesses.push(request_access(client, &arguments, name).await?);
     }
     // DuckDB and JSON have separate settings for each dataset, so each uses the first endpoint that the hub offers.
     if matches!(format, Format::Duckdb | Format::Json) {
-        for (name, access) in names.iter().zip(&all) {
+        for (name, access) in names.iter().zip(&accesses) {
             print_settings(format, namespace, std::slice::from_ref(name), access, &access.items[0])?;
         }
         return Ok(());
     }
     // Shell variables and Spark settings can name only one endpoint, so find a member that serves all datasets.
-    let serves_all =
-        |one: &&Endpoint| all.iter().all(|page| page.items.iter().any(|other| other.cluster == one.cluster));
-    let endpoint = all[0].items.iter().find(serves_all).with_context(|| {
+    let serves_all = |candidate: &&Endpoint| {
+        accesses.iter().all(|access| access.items.iter().any(|other| other.cluster == candidate.cluster))
+    };
+    let endpoint = accesses[0].items.iter().find(serves_all).with_context(|| {
         format!("no one member serves all of {}: name them one at a time, or use --format duckdb", names.join(", "))
     })?;
-    print_settings(format, namespace, names, &all[0], endpoint)
+    print_settings(format, namespace, names, &accesses[0], endpoint)
 }
 
 /// Asks the hub for the S3 endpoints and keys with which `NAME` or `NAME@REF` can be read. Fails if no member serves
@@ -97,22 +98,22 @@ async fn request_access(
 ) -> Result<Access> {
     let (name, version) = super::common::name_and_version(text, None)?;
     explain_time(client, namespace.of(client), (name, version)).await;
-    let dataset = super::common::path(namespace.of(client), name)?;
+    let dataset_path = super::common::path(namespace.of(client), name)?;
     let machine = machine::id();
     let ttl = ttl.as_secs().to_string();
     let query =
         [("machine", machine.as_str()), ("ttlSeconds", &ttl), ("cluster", cluster.as_deref().unwrap_or_default())];
     let path = client::with_query(
-        &format!("{dataset}/access"),
+        &format!("{dataset_path}/access"),
         query.into_iter().chain(version.map(|version| ("version", version))),
     );
     let answer = client::write(client, Method::POST, &path, None).await?;
     let access: Access = serde_json::from_value(answer).context("reading the hub's response")?;
     if access.items.is_empty() {
-        let named = cluster.as_ref().map(|cluster| format!(" \"{cluster}\"")).unwrap_or_default();
+        let quoted_cluster = cluster.as_ref().map(|cluster| format!(" \"{cluster}\"")).unwrap_or_default();
         bail!(
-            "no connected member{named} can read dataset \"{text}\" and has an S3 endpoint for this machine: start one with \
-             `fluvial member run --s3-listen IP:PORT`, or set s3Url in its chart"
+            "no connected member{quoted_cluster} can read dataset \"{text}\" and has an S3 endpoint for this \
+             machine: start one with `fluvial member run --s3-listen IP:PORT`, or set s3Url in its chart"
         );
     }
     Ok(access)

@@ -125,34 +125,33 @@ async fn ls_location(client: &Client, arguments: &Ls) -> Result<()> {
     let namespace = in_path("namespace", arguments.namespace.of(client))?;
     let mut request = places::request(client, std::slice::from_ref(&arguments.place), &[], &arguments.access).await?;
     request.dry_run = true;
-    let mut after = None;
-    let mut all = Vec::new();
+    let mut cursor = None;
+    let mut json_items = Vec::new();
     let mut total = Total::default();
-    let skipped = loop {
-        request.list = Some(ListRequest { recursive: arguments.recursive || arguments.total, after });
+    let skipped_report = loop {
+        request.list = Some(ListRequest { recursive: arguments.recursive || arguments.total, after: cursor });
         let page = places::send(client, namespace, &request).await?.list.context("the hub's response has no items")?;
-        match arguments.output {
-            _ if arguments.total => {
-                page.items.iter().filter(|item| item["type"] != "directory").for_each(|item| total.add(item))
-            }
-            Listing::Table => {
-                output::print(&page.items.iter().map(|item| entry_line(item, arguments.long)).collect::<String>())?
-            }
-            Listing::Json => all.extend(page.items),
+        if arguments.total {
+            page.items.iter().filter(|item| item["type"] != "directory").for_each(|item| total.add(item));
+        } else if arguments.output == Listing::Table {
+            output::print(&page.items.iter().map(|item| entry_line(item, arguments.long)).collect::<String>())?;
+        } else {
+            json_items.extend(page.items);
         }
-        after = page.next;
-        if after.is_none() {
+        cursor = page.next;
+        if cursor.is_none() {
             break page.skipped;
         }
     };
     if arguments.total {
         total.print(arguments)?;
     } else if arguments.output == Listing::Json {
-        output::value(&json!(all), output::Form::Json)?;
+        output::value(&json!(json_items), output::Form::Json)?;
     }
-    if skipped.failed + skipped.left_out > 0 {
+    if skipped_report.failed + skipped_report.left_out > 0 {
         eprintln!("warning: not everything here can be copied:");
-        for cause in outcome::causes(&[&skipped], usize::MAX).0 {
+        let (causes, _) = outcome::causes(&[&skipped_report], usize::MAX);
+        for cause in causes {
             eprintln!("{}", output::plain(&cause.text));
         }
     }
@@ -193,16 +192,16 @@ async fn list_directory(
 ) -> Result<()> {
     let mut version = reference.map(str::to_owned);
     // A stack of the directories that are still to be listed, relative to `directory`.
-    let mut pending = vec![String::new()];
-    let mut all = Vec::new();
-    while let Some(subdirectory) = pending.pop() {
+    let mut pending_directories = vec![String::new()];
+    let mut json_items = Vec::new();
+    while let Some(subdirectory) = pending_directories.pop() {
         let full_path = joined(directory.trim_matches('/'), &subdirectory);
-        let mut directories = Vec::new();
-        let mut after = None::<String>;
+        let mut child_directories = Vec::new();
+        let mut cursor = None::<String>;
         loop {
             let mut query = vec![("path", full_path.as_str()), ("limit", PAGE), LISTING];
             query.extend(version.as_deref().map(|root| ("root", root)));
-            query.extend(after.as_deref().map(|name| ("after", name)));
+            query.extend(cursor.as_deref().map(|name| ("after", name)));
             let mut page = client::get(client, &client::with_query(url, query), JSON).await?;
             // Pin the version, in case the dataset changes between pages.
             version = page.get("root").and_then(Value::as_str).map(str::to_owned).or(version);
@@ -211,28 +210,28 @@ async fn list_directory(
             };
             let mut lines = String::new();
             for mut item in items {
-                let relative = joined(&subdirectory, text(&item, "name"));
+                let relative_path = joined(&subdirectory, text(&item, "name"));
                 if arguments.recursive && text(&item, "type") == "directory" {
-                    directories.push(relative.clone());
+                    child_directories.push(relative_path.clone());
                 }
-                item["path"] = json!(relative);
+                item["path"] = json!(relative_path);
                 // A table is printed page by page, but JSON must be one document.
                 match arguments.output {
                     Listing::Table => lines.push_str(&entry_line(&item, arguments.long)),
-                    Listing::Json => all.push(item),
+                    Listing::Json => json_items.push(item),
                 }
             }
             output::print(&lines)?;
-            after = page.get("next").and_then(Value::as_str).map(str::to_owned);
-            if after.is_none() {
+            cursor = page.get("next").and_then(Value::as_str).map(str::to_owned);
+            if cursor.is_none() {
                 break;
             }
         }
-        // `pending` is a stack, so this makes the first subdirectory the next one to be listed.
-        directories.reverse();
-        pending.extend(directories);
+        // `pending_directories` is a stack, so this makes the first subdirectory the next one to be listed.
+        child_directories.reverse();
+        pending_directories.extend(child_directories);
     }
-    if arguments.output == Listing::Json { output::value(&json!(all), output::Form::Json) } else { Ok(()) }
+    if arguments.output == Listing::Json { output::value(&json!(json_items), output::Form::Json) } else { Ok(()) }
 }
 
 /// Joins two parts of a path with a slash; either may be empty.
@@ -337,34 +336,36 @@ async fn is_dataset(client: &Client, namespace: &str, text: &str) -> Result<bool
 /// Prints the differences between two versions, and returns whether there are any.
 async fn print_diff(client: &Client, arguments: &Diff) -> Result<bool> {
     let namespace = arguments.namespace.of(client);
-    let (name, older) = name_and_version(&arguments.name, None)?;
+    let (name, version_in_name) = name_and_version(&arguments.name, None)?;
     let without_at = |text: &str| text.strip_prefix('@').unwrap_or(text).to_owned();
     // Work out the older and the newer version. Another dataset is compared by its root hash, after a fresh scan of
-    // each dataset that has no `@REF`. If `to` is `None`, the newer side is the sources as they are now.
-    let (from, to) = match (older, arguments.first.as_deref(), arguments.second.as_deref()) {
-        (None, Some(from), Some(to)) => (without_at(from), Some(without_at(to))),
-        (_, Some(other), None) if is_dataset(client, namespace, other).await? => {
-            for current in [arguments.name.as_str(), other].into_iter().filter(|text| !text.contains('@')) {
-                Box::pin(scan_now(client, namespace, current)).await?;
+    // each dataset that has no `@REF`. If `new_version` is `None`, the newer side is the sources as they are now.
+    let (old_version, new_version) = match (version_in_name, arguments.first.as_deref(), arguments.second.as_deref()) {
+        (None, Some(old_version), Some(new_version)) => (without_at(old_version), Some(without_at(new_version))),
+        (_, Some(other_dataset), None) if is_dataset(client, namespace, other_dataset).await? => {
+            for dataset in [arguments.name.as_str(), other_dataset].into_iter().filter(|text| !text.contains('@')) {
+                Box::pin(scan_now(client, namespace, dataset)).await?;
             }
-            (root(client, namespace, &arguments.name).await?, Some(root(client, namespace, other).await?))
+            (root(client, namespace, &arguments.name).await?, Some(root(client, namespace, other_dataset).await?))
         }
-        (Some(from), to, None) | (None, Some(from), to @ None) => (without_at(from), to.map(without_at)),
+        (Some(old_version), new_version, None) | (None, Some(old_version), new_version @ None) => {
+            (without_at(old_version), new_version.map(without_at))
+        }
         _ => bail!("name one or two versions, as in `fluvial dataset diff {name}@1 {name}@2`"),
     };
-    for reference in [Some(&from), to.as_ref()] {
+    for reference in [Some(&old_version), new_version.as_ref()] {
         explain_listed_time(client, namespace, (name, reference.map(String::as_str))).await;
     }
-    if to.is_none() {
+    if new_version.is_none() {
         Box::pin(scan_now(client, namespace, name)).await?;
     }
 
     // Stream the differences from the hub, and print them.
-    let mut query = vec![("from", from.as_str())];
+    let mut query = vec![("from", old_version.as_str())];
     if !arguments.no_renames {
         query.push(("renames", "true"));
     }
-    query.extend(to.as_deref().map(|to| ("to", to)));
+    query.extend(new_version.as_deref().map(|new_version| ("to", new_version)));
     let url = client::with_query(&format!("{}/diff", path(namespace, name)?), query);
     let response = client::open(client, Call { method: Method::GET, path: &url, content: None, accept: "*/*" }).await?;
     if response.headers().get("fluvial-compared").is_some_and(|compared| compared == "metadata") {
@@ -374,16 +375,16 @@ async fn print_diff(client: &Client, arguments: &Diff) -> Result<bool> {
         );
     }
     let mut differs = false;
-    let show = |change: &Value| {
+    let format_change = |change: &Value| {
         differs = true;
         Ok(match arguments.output {
             Listing::Json => format!("{change}\n"),
             Listing::Table => format!("{}\n", change_line(change)),
         })
     };
-    lines::print(response.into_body(), &url, "diff", show).await?;
+    lines::print(response.into_body(), &url, "diff", format_change).await?;
     if differs && arguments.output == Listing::Table {
-        Box::pin(print_column_changes(client, namespace, name, &from, to.as_deref())).await?;
+        Box::pin(print_column_changes(client, namespace, name, &old_version, new_version.as_deref())).await?;
     }
     Ok(differs)
 }
@@ -395,15 +396,19 @@ async fn print_column_changes(
     client: &Client,
     namespace: &str,
     name: &str,
-    from: &str,
-    to: Option<&str>,
+    old_version: &str,
+    new_version: Option<&str>,
 ) -> Result<()> {
-    let query = Vec::from_iter([("since", from), front_page::WAIT].into_iter().chain(to.map(|to| ("version", to))));
+    let query = Vec::from_iter(
+        [("since", old_version), front_page::WAIT]
+            .into_iter()
+            .chain(new_version.map(|new_version| ("version", new_version))),
+    );
     let Ok(about) = front_page::get(client, namespace, name, &query).await else { return Ok(()) };
     let has_tables = about.contents.as_ref().is_some_and(|contents| !contents.tables.is_empty());
     if has_tables && !about.column_changes_note.is_empty() {
-        let what = if about.column_changes.is_some() { "" } else { "the columns were not compared: " };
-        eprintln!("note: {what}{}", output::plain(&about.column_changes_note));
+        let prefix = if about.column_changes.is_some() { "" } else { "the columns were not compared: " };
+        eprintln!("note: {prefix}{}", output::plain(&about.column_changes_note));
     }
     let changes = about.column_changes.filter(|changes| !changes.is_empty());
     changes.map_or(Ok(()), |changes| output::print(&front_page::column_changes(&changes)))

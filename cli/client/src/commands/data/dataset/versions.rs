@@ -306,19 +306,19 @@ fn kept_space(by_storage: &Value) -> String {
 
 /// A table row for one job in a lineage: its name, the versions that it read and wrote, its creator and its time.
 fn lineage_row(Run { job, outputs, inherited_by }: &Run) -> Vec<String> {
-    let shown = |id: &VersionId| format!("{id}{}", if id.deleted { " (deleted)" } else { "" });
+    let version_text = |id: &VersionId| format!("{id}{}", if id.deleted { " (deleted)" } else { "" });
     let marks = [(job.failed, " (failed)"), (job.reported, " (reported)")];
     let marks: String = marks.iter().filter_map(|(applies, mark)| applies.then_some(*mark)).collect();
-    let inputs: Vec<String> = job.inputs.iter().map(shown).chain(job.other_inputs.iter().cloned()).collect();
+    let inputs: Vec<String> = job.inputs.iter().map(version_text).chain(job.other_inputs.iter().cloned()).collect();
     // If later versions still have files that the job wrote, name the last of them.
-    let written = |id: &VersionId| match inherited_by.iter().rfind(|later| later.uid == id.uid) {
-        Some(later) => format!("{} (still in @{})", shown(id), later.version),
-        None => shown(id),
+    let output_text = |id: &VersionId| match inherited_by.iter().rfind(|later| later.uid == id.uid) {
+        Some(later) => format!("{} (still in @{})", version_text(id), later.version),
+        None => version_text(id),
     };
     vec![
         output::plain(&job.name) + &marks,
         or_dash(output::plain(&inputs.join(", "))),
-        or_dash(outputs.iter().map(written).collect::<Vec<_>>().join(", ")),
+        or_dash(outputs.iter().map(output_text).collect::<Vec<_>>().join(", ")),
         or_dash(output::plain(&job.creator)),
         format!("{:.0}", job.time),
     ]

@@ -45,41 +45,44 @@ async fn chosen_clusters(client: &Client) -> Result<Choices> {
 }
 
 /// Waits briefly until no Placement chooses the drained cluster `name`, and returns warnings about the Placements that
-/// found no replacement. `before` has their clusters before the drain.
-async fn await_warnings(client: &Client, name: &str, before: Result<Choices>) -> Result<Vec<String>> {
-    let before = before?;
-    let mut after = None;
-    let ended = wait::until(TIMEOUT, async |_| {
-        let is_chosen = after.insert(chosen_clusters(client).await?).values().flatten().any(|cluster| cluster == name);
+/// found no replacement. `old_choices` has their clusters before the drain.
+async fn await_warnings(client: &Client, name: &str, old_choices: Result<Choices>) -> Result<Vec<String>> {
+    let old_choices = old_choices?;
+    let mut new_choices = None;
+    let wait_result = wait::until(TIMEOUT, async |_| {
+        let choices = new_choices.insert(chosen_clusters(client).await?);
+        let is_chosen = choices.values().flatten().any(|cluster| cluster == name);
         Ok(if is_chosen { Check::QUIET } else { Check::Done(()) })
     })
     .await?;
-    match (after, ended) {
+    match (new_choices, wait_result) {
         (None, Err(why)) => bail!("the hub has not answered{why}"),
-        (after, _) => Ok(warnings(name, &before, &after.unwrap_or_default())),
+        (new_choices, _) => Ok(warnings(name, &old_choices, &new_choices.unwrap_or_default())),
     }
 }
 
 /// Warnings about the Placements that had chosen the drained cluster `name`, and have found no replacement for it.
-fn warnings(name: &str, before: &Choices, after: &Choices) -> Vec<String> {
-    let has_drained = |clusters: &[String]| clusters.iter().any(|cluster| cluster == name);
-    let mut groups: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
-    for (placement, old) in before.iter().filter(|(_, old)| has_drained(old)) {
-        let what = match after.get(placement) {
-            Some(new) if has_drained(new) => "these Placements have not chosen again yet",
-            Some(new) if new.is_empty() => "no other cluster fits these Placements, so they now cache nothing",
-            Some(new) if new.len() < old.len() => {
+fn warnings(name: &str, old_choices: &Choices, new_choices: &Choices) -> Vec<String> {
+    let includes_drained = |clusters: &[String]| clusters.iter().any(|cluster| cluster == name);
+    let mut placements_by_problem: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+    for (placement, old_clusters) in old_choices.iter().filter(|(_, old_clusters)| includes_drained(old_clusters)) {
+        let problem = match new_choices.get(placement) {
+            Some(new_clusters) if includes_drained(new_clusters) => "these Placements have not chosen again yet",
+            Some(new_clusters) if new_clusters.is_empty() => {
+                "no other cluster fits these Placements, so they now cache nothing"
+            }
+            Some(new_clusters) if new_clusters.len() < old_clusters.len() => {
                 "no further cluster fits these Placements, so they have one cache less"
             }
             _ => continue,
         };
-        groups.entry(what).or_default().push(placement);
+        placements_by_problem.entry(problem).or_default().push(placement);
     }
-    let line = |(what, placements): (&str, Vec<&str>)| {
+    let format_warning = |(problem, placements): (&str, Vec<&str>)| {
         let more = placements.len().checked_sub(NAMED).filter(|more| *more > 0).map(|more| format!(" and {more} more"));
-        format!("{what}: {}{}", placements[..placements.len().min(NAMED)].join(", "), more.unwrap_or_default())
+        format!("{problem}: {}{}", placements[..placements.len().min(NAMED)].join(", "), more.unwrap_or_default())
     };
-    groups.into_iter().map(line).collect()
+    placements_by_problem.into_iter().map(format_warning).collect()
 }
 
 #[cfg(test)]

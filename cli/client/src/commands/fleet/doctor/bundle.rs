@@ -37,33 +37,35 @@ const LEFT_OUT: [&str; 2] = ["annotations", "description"];
 pub(super) async fn write(client: Option<&Client>, examination: &Examination, file: &Path) -> Result<()> {
     let pretty = |value: &Value| format!("{value:#}\n").into_bytes();
     let version = env!("CARGO_PKG_VERSION");
-    let created = jiff::Timestamp::now();
-    let summary = json!({ "version": version, "created": created, "checked": examination.checked, "findings": examination.findings });
+    let created_at = jiff::Timestamp::now();
+    let summary = json!({
+        "version": version, "created": created_at, "checked": examination.checked, "findings": examination.findings,
+    });
     let mut files = vec![
         ("findings.json".to_owned(), pretty(&summary)),
         ("machines.json".to_owned(), pretty(&json!(examination.answers))),
     ];
-    let mut missing = Vec::new();
+    let mut left_out_lines = Vec::new();
     if let Some(client) = client {
         match client::bytes(client, Call { method: Method::GET, path: "/metrics", content: None, accept: "*/*" }).await
         {
             Ok(metrics) => files.push(("metrics.txt".to_owned(), metrics)),
-            Err(failure) => missing.push(format!("metrics: {failure}\n")),
+            Err(failure) => left_out_lines.push(format!("metrics: {failure}\n")),
         }
         for (table, order) in TABLES {
             match fetch_table(client, table, order).await {
                 Ok(rows) => {
                     if rows.len() == MAX_ROWS {
-                        missing.push(format!("{table}: the rows after the first {MAX_ROWS}\n"));
+                        left_out_lines.push(format!("{table}: the rows after the first {MAX_ROWS}\n"));
                     }
                     files.push((format!("{table}.json"), pretty(&json!(rows))));
                 }
-                Err(error) => missing.push(format!("{table}: {error:#}\n")),
+                Err(error) => left_out_lines.push(format!("{table}: {error:#}\n")),
             }
         }
     }
-    files.push(("left-out.txt".to_owned(), missing.concat().into_bytes()));
-    write_tar(file, &files, created).with_context(|| format!("writing {}", file.display()))
+    files.push(("left-out.txt".to_owned(), left_out_lines.concat().into_bytes()));
+    write_tar(file, &files, created_at).with_context(|| format!("writing {}", file.display()))
 }
 
 /// Writes a tar archive at `file`. It has each of `files`, a name with its contents, in the folder `fluvial-doctor`.

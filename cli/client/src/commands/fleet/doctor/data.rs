@@ -29,21 +29,21 @@ pub(super) async fn findings(client: &Client, sees_hubs: bool) -> Result<Vec<Fin
 
 /// One warning for each row of a risk's query, and one more if the list was cut short.
 fn risk_findings(risk: &Risk, rows: &[Value]) -> Vec<Finding> {
-    let finding =
+    let warning =
         |subject, problem, advice| Finding { severity: Severity::Warning, subject, check: risk.key, problem, advice };
-    let of_row = |row: &Value| {
+    let row_warning = |row: &Value| {
         let namespace = row["namespace"].as_str().map(|namespace| format!("{namespace}/")).unwrap_or_default();
-        finding(
+        warning(
             format!("{} {namespace}{}", risk.noun, cell(&row["name"])),
             cell(&row["reason"]),
             risk.advice.to_owned(),
         )
     };
-    let more = (rows.len() > MAX_ROWS).then(|| {
+    let truncation_warning = (rows.len() > MAX_ROWS).then(|| {
         let problem = format!("there are more than these {MAX_ROWS}");
-        finding(risk.title.to_owned(), problem, format!("list all: fluvial query \"{}\"", risk.sql))
+        warning(risk.title.to_owned(), problem, format!("list all: fluvial query \"{}\"", risk.sql))
     });
-    rows.iter().take(MAX_ROWS).map(of_row).chain(more).collect()
+    rows.iter().take(MAX_ROWS).map(row_warning).chain(truncation_warning).collect()
 }
 
 /// A finding that states the age of the last backup, check or hub snapshot. It is a warning once the age exceeds the

@@ -48,11 +48,13 @@ impl Examination {
     pub(super) fn hubs(&mut self, list: Value, now: Timestamp) {
         let hubs = list["items"].as_array().cloned().unwrap_or_default();
         // Compare this command's version and clock with those of the hub that answered.
-        let mut answering = hubs.iter().filter(|hub| hub["id"] == list["self"]);
-        if let Some(own) = answering.find_map(|hub| Machine::deserialize(&hub["machine"]).ok()) {
-            self.version.clone_from(&own.version);
-            let here = Machine { version: env!("CARGO_PKG_VERSION").to_owned(), time: now, ..Machine::default() };
-            self.findings.extend(here.received_at(own.time).findings("this command", &own.version));
+        let mut answering_hubs = hubs.iter().filter(|hub| hub["id"] == list["self"]);
+        if let Some(hub_machine) = answering_hubs.find_map(|hub| Machine::deserialize(&hub["machine"]).ok()) {
+            self.version.clone_from(&hub_machine.version);
+            let local_machine =
+                Machine { version: env!("CARGO_PKG_VERSION").to_owned(), time: now, ..Machine::default() };
+            self.findings
+                .extend(local_machine.received_at(hub_machine.time).findings("this command", &hub_machine.version));
         }
 
         // Check that there is a leader, and that the fleet would survive the loss of a hub.
@@ -128,9 +130,10 @@ impl Examination {
                 self.unchecked(Error, &subject, format!("it is {state}: {}", cell(&health["problem"])), advice);
             }
         }
-        let missing: Vec<String> = health["missingFeatures"].as_array().into_iter().flatten().map(cell).collect();
-        if state == "Ready" && !missing.is_empty() {
-            let problem = format!("its agent is older than the hub, and lacks {}", missing.join(", "));
+        let missing_features: Vec<String> =
+            health["missingFeatures"].as_array().into_iter().flatten().map(cell).collect();
+        if state == "Ready" && !missing_features.is_empty() {
+            let problem = format!("its agent is older than the hub, and lacks {}", missing_features.join(", "));
             self.add(Warning, &subject, "version", problem, "upgrade it: work that needs these features waits");
         }
         self.answers.insert(subject, health);

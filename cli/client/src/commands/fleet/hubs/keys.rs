@@ -62,17 +62,17 @@ pub(super) async fn list(client: &Client, form: output::Form) -> Result<()> {
     }
     let fields = ["phase", "inUse", "former", "next", "settlesAt"];
     let mut rows = Vec::new();
-    let mut waiting = Vec::new();
+    let mut wait_reasons = Vec::new();
     for key in SharedKey::ALL {
         let state_field = |field: &str| keys.get(key.as_str()).and_then(|state| state.get(field));
         let cell = |field: &&str| state_field(field).map(|value| shorten_id(&output::cell(value))).unwrap_or_default();
         rows.push(std::iter::once(key.as_str().to_owned()).chain(fields.iter().map(cell)).collect());
         let reasons = state_field("waitingFor").and_then(Value::as_array).into_iter().flatten();
-        waiting.extend(reasons.map(|reason| format!("{}: {}", key.as_str(), output::cell(reason))));
+        wait_reasons.extend(reasons.map(|reason| format!("{}: {}", key.as_str(), output::cell(reason))));
     }
-    let head = ["key", "phase", "in use", "former", "next", "settles at"].map(str::to_uppercase);
-    output::print(&output::table(&head, rows, &[]))?;
-    if waiting.is_empty() { Ok(()) } else { output::print(&waiting.join("\n")) }
+    let headings = ["key", "phase", "in use", "former", "next", "settles at"].map(str::to_uppercase);
+    output::print(&output::table(&headings, rows, &[]))?;
+    if wait_reasons.is_empty() { Ok(()) } else { output::print(&wait_reasons.join("\n")) }
 }
 
 /// Shortens a hexadecimal key id to enough digits to tell two keys apart. Other text is returned unchanged.
@@ -93,9 +93,9 @@ pub(super) async fn rotate(client: &Client, arguments: &Rotate) -> Result<()> {
     };
     client::post(client, &format!("{HUBS}/keys/{name}"), &request).await?;
     // The old Secrets key retires by itself, but the old CA only after `--finish`.
-    let until = if finish || key == SharedKey::Secrets { Until::Over } else { Until::Used };
-    let last = wait_for_stage(client, key, until, timeout).await?;
-    output::print(&match (until, last) {
+    let stage = if finish || key == SharedKey::Secrets { Until::Over } else { Until::Used };
+    let last_state = wait_for_stage(client, key, stage, timeout).await?;
+    output::print(&match (stage, last_state) {
         (Until::Over, state) => format!("the {name} key in use is {}; the previous key is retired", id_in_use(&state)),
         (Until::Used, state) if is_over(&state) => format!("the {name} key in use is {}", id_in_use(&state)),
         (Until::Used, state) => format!(
@@ -117,27 +117,31 @@ fn is_over(state: &Value) -> bool {
     state.get("phase").and_then(Value::as_str) == Some("Steady")
 }
 
-/// Waits until a rotation reaches the stage `until`, and returns its last state.
-async fn wait_for_stage(client: &Client, key: SharedKey, until: Until, within: Duration) -> Result<Value> {
-    let mut last = Value::Null;
-    let reached = wait::until(within, async |_| {
+/// Waits until a rotation reaches `stage`, and returns its last state.
+async fn wait_for_stage(client: &Client, key: SharedKey, stage: Until, timeout: Duration) -> Result<Value> {
+    let mut last_state = Value::Null;
+    let wait_result = wait::until(timeout, async |_| {
         // Ignore errors: a hub may not answer while its certificate is being replaced.
         let Ok(keys) = state(client).await else { return Ok(Check::QUIET) };
-        last = keys.get(key.as_str()).cloned().context("the key is missing from the hub's response")?;
+        last_state = keys.get(key.as_str()).cloned().context("the key is missing from the hub's response")?;
         // The hub reports `settlesAt` only once the new key is in use.
-        let is_new_key_used = last.get("settlesAt").is_some_and(|at| !at.is_null());
-        Ok(if is_over(&last) || (until == Until::Used && is_new_key_used) { Check::Done(()) } else { Check::QUIET })
+        let is_new_key_used = last_state.get("settlesAt").is_some_and(|at| !at.is_null());
+        Ok(if is_over(&last_state) || (stage == Until::Used && is_new_key_used) {
+            Check::Done(())
+        } else {
+            Check::QUIET
+        })
     })
     .await?;
-    if reached.is_err() {
-        let reasons = last.get("waitingFor").and_then(Value::as_array).into_iter().flatten();
+    if wait_result.is_err() {
+        let reasons = last_state.get("waitingFor").and_then(Value::as_array).into_iter().flatten();
         let reasons: Vec<_> = reasons.map(output::cell).collect();
         bail!(
-            "after {within:?}, rotation of the {} key is still waiting: {}; it will continue by itself (see \
+            "after {timeout:?}, rotation of the {} key is still waiting: {}; it will continue by itself (see \
              `fluvial hub keys`)",
             key.as_str(),
             if reasons.is_empty() { "no hub is responding".to_owned() } else { reasons.join("; ") }
         );
     }
-    Ok(last)
+    Ok(last_state)
 }

@@ -31,39 +31,27 @@ pub(super) struct Section {
 /// the fleet get no table.
 pub(super) fn text(sections: &[Section], successes: &[LastSuccess]) -> String {
     let rows = |key: &str| sections.iter().find(|section| section.key == key).map_or(&[][..], |section| &section.rows);
-    // Without `-v`, hide the datasets that the copies already show, and the healthy parts of the fleet.
-    let is_shown = |section: &&Section| match section.key {
-        _ if output::is_verbose() => true,
-        "datasets" => {
-            let is_listed =
-                |row: &Value, copy: &Value| copy["dataset"] == row["name"] && copy["namespace"] == row["namespace"];
-            !section.rows.iter().all(|row| rows("copies").iter().any(|copy| is_listed(row, copy)))
-        }
-        "hubs" => section.rows.iter().any(|hub| hub["state"] != "Ready" || hub["role"] == "learner"),
-        "clusters" => {
-            section.rows.iter().any(|row| row["state"] != "Ready" || row["full_percent"].as_f64() > Some(NEARLY_FULL))
-        }
-        "storages" => false,
-        _ => true,
-    };
-    // The order is: 0 data, 1 work, 2 problems (every section that is in no list), 3 the fleet.
-    let rank = |section: &&Section| {
-        [&DATA[..], &WORK, &[], &FLEET].iter().position(|keys| keys.contains(&section.key)).unwrap_or(2)
-    };
-    let mut shown: Vec<&Section> =
-        sections.iter().filter(|section| !section.rows.is_empty()).filter(is_shown).collect();
-    shown.sort_by_key(rank);
+    let mut shown_sections: Vec<&Section> = sections
+        .iter()
+        .filter(|section| !section.rows.is_empty())
+        .filter(|section| is_shown(section, rows("copies")))
+        .collect();
+    shown_sections.sort_by_key(|section| Topic::of(section));
 
     // Close with sentences on what needs attention, the last successes, and the fleet.
     let is_running = !rows("running").is_empty();
     // Without `-v`, a section about the fleet is shown only if something in it is wrong.
-    let has_problems = shown.iter().any(|section| rank(section) == 2 || (rank(section) == 3 && !output::is_verbose()));
-    let mut closing = Vec::new();
+    let has_problems = shown_sections.iter().any(|section| match Topic::of(section) {
+        Topic::Problems => true,
+        Topic::Fleet => !output::is_verbose(),
+        Topic::Data | Topic::Work => false,
+    });
+    let mut closing_lines = Vec::new();
     if DATA.iter().all(|key| rows(key).is_empty()) && rows("unlisted").is_empty() {
-        closing.push("There is no data yet. To make a first copy: fluvial sync ./FOLDER --to TARGET".to_owned());
+        closing_lines.push("There is no data yet. To make a first copy: fluvial sync ./FOLDER --to TARGET".to_owned());
     }
     let is_behind = rows("copies").iter().any(|row| copy_row(row)["state"] == BEHIND);
-    closing.extend(match (is_running, has_problems) {
+    closing_lines.extend(match (is_running, has_problems) {
         (false, false) if is_behind => {
             Some("Nothing is running. To update a copy that is behind, repeat its sync.".to_owned())
         }
@@ -71,9 +59,53 @@ pub(super) fn text(sections: &[Section], successes: &[LastSuccess]) -> String {
         (true, false) => Some("Nothing needs attention.".to_owned()),
         (_, true) => None,
     });
-    closing.extend(successes.iter().filter_map(last_success));
-    closing.extend(fleet_ready_line(rows("hubs"), rows("clusters")));
-    shown.into_iter().map(table).collect::<String>() + &closing.join("\n")
+    closing_lines.extend(successes.iter().filter_map(last_success));
+    closing_lines.extend(fleet_ready_line(rows("hubs"), rows("clusters")));
+    shown_sections.into_iter().map(table).collect::<String>() + &closing_lines.join("\n")
+}
+
+/// What a section is about. The topics are printed in this order.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Topic {
+    Data,
+    Work,
+    Problems,
+    Fleet,
+}
+
+impl Topic {
+    /// The topic of `section`. A section that is in none of the lists of keys reports problems.
+    fn of(section: &Section) -> Self {
+        if DATA.contains(&section.key) {
+            Self::Data
+        } else if WORK.contains(&section.key) {
+            Self::Work
+        } else if FLEET.contains(&section.key) {
+            Self::Fleet
+        } else {
+            Self::Problems
+        }
+    }
+}
+
+/// Whether `section` gets a table. Without `-v`, the healthy parts of the fleet are hidden, and so are the datasets if
+/// the table of `copies` shows them all.
+fn is_shown(section: &Section, copies: &[Value]) -> bool {
+    if output::is_verbose() {
+        return true;
+    }
+    let has_copy = |dataset: &Value| {
+        copies.iter().any(|copy| copy["dataset"] == dataset["name"] && copy["namespace"] == dataset["namespace"])
+    };
+    match section.key {
+        "datasets" => !section.rows.iter().all(has_copy),
+        "hubs" => section.rows.iter().any(|hub| hub["state"] != "Ready" || hub["role"] == "learner"),
+        "clusters" => {
+            section.rows.iter().any(|row| row["state"] != "Ready" || row["full_percent"].as_f64() > Some(NEARLY_FULL))
+        }
+        "storages" => false,
+        _ => true,
+    }
 }
 
 /// A sentence such as `Last backup: …`. If there never was one, it is shown only with `-v`.
@@ -88,15 +120,15 @@ fn fleet_ready_line(hubs: &[Value], clusters: &[Value]) -> Option<String> {
     if clusters.is_empty() || hubs.iter().chain(clusters).any(|row| row["state"] != "Ready") {
         return None;
     }
-    let hubs = (!hubs.is_empty()).then(|| format!("{} and ", output::count(hubs.len() as u64, "hub", "hubs")));
+    let hubs_text = (!hubs.is_empty()).then(|| format!("{} and ", output::count(hubs.len() as u64, "hub", "hubs")));
     let names: Vec<String> = clusters.iter().map(|cluster| output::cell(&cluster["name"])).collect();
-    let clusters = match &names[..] {
+    let clusters_text = match &names[..] {
         [only] => format!("the cluster {only}"),
         [_, _] | [_, _, _] => format!("the clusters {}", names.join(", ")),
         _ if names.len() > MAX_ROWS => format!("more than {MAX_ROWS} clusters"),
         _ => format!("{} clusters", names.len()),
     };
-    Some(format!("The fleet is ready: {}{clusters}.", hubs.unwrap_or_default()))
+    Some(format!("The fleet is ready: {}{clusters_text}.", hubs_text.unwrap_or_default()))
 }
 
 /// Converts a row of the query for copies to the columns that people see, with the state and the time in words.
@@ -145,14 +177,14 @@ fn heading(column: &str) -> String {
 /// Formats a section as a table with its title and advice. The namespace column is left out if all rows are in
 /// `default`.
 pub(super) fn table(Section { key, title, rows, advice }: &Section) -> String {
-    let more = if rows.len() > MAX_ROWS { format!(" (the first {MAX_ROWS})") } else { String::new() };
+    let truncation_note = if rows.len() > MAX_ROWS { format!(" (the first {MAX_ROWS})") } else { String::new() };
     let rows: Vec<Value> =
         rows.iter().take(MAX_ROWS).map(|row| if *key == "copies" { copy_row(row) } else { row.clone() }).collect();
-    let Some(first) = rows.first().and_then(Value::as_object) else { return String::new() };
+    let Some(first_row) = rows.first().and_then(Value::as_object) else { return String::new() };
     let is_one_namespace = rows.iter().all(|row| row["namespace"] == "default");
-    let columns: Vec<&String> = first.keys().filter(|column| *column != "namespace" || !is_one_namespace).collect();
+    let columns: Vec<&String> = first_row.keys().filter(|column| *column != "namespace" || !is_one_namespace).collect();
     let headings: Vec<String> = columns.iter().map(|column| heading(column)).collect();
     let cells = rows.iter().map(|row| columns.iter().map(|column| format_cell(column, &row[column])).collect());
     let advice = if advice.is_empty() { String::new() } else { output::sentence(advice) + "\n" };
-    format!("{title}{more}:\n{}{advice}\n", output::table(&headings, cells.collect(), &[]))
+    format!("{title}{truncation_note}:\n{}{advice}\n", output::table(&headings, cells.collect(), &[]))
 }

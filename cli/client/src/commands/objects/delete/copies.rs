@@ -102,8 +102,8 @@ impl CopyOptions {
             }
             return Ok(());
         };
-        let interactive = std::io::stdin().is_terminal() && std::io::stderr().is_terminal();
-        let may_remove = self.remove_copies || interactive;
+        let is_interactive = std::io::stdin().is_terminal() && std::io::stderr().is_terminal();
+        let may_remove = self.remove_copies || is_interactive;
         if self.keep_copies || !may_remove {
             return Ok(());
         }
@@ -119,10 +119,10 @@ impl CopyOptions {
         if !self.remove_copies && !confirm_removal(&copies).await? {
             return Ok(());
         }
-        let not_deleted = || format!("{} \"{}\" is not deleted", target.kind, target.name);
-        let filter = matches!(target.kind, "storage" | "cluster").then_some((target.kind, target.name));
+        let failure_context = || format!("{} \"{}\" is not deleted", target.kind, target.name);
+        let place_filter = matches!(target.kind, "storage" | "cluster").then_some((target.kind, target.name));
         let allow_loss = self.allow_loss.then_some(true);
-        remove(client, &copies, &sql, (filter, allow_loss), timeout).await.with_context(not_deleted).map(drop)
+        remove(client, &copies, &sql, (place_filter, allow_loss), timeout).await.with_context(failure_context).map(drop)
     }
 }
 
@@ -138,8 +138,11 @@ pub(crate) async fn remove_from(
     let copies = objects::require::<Dataset>(client, namespace, dataset).await?.status.unwrap_or_default().homes;
     let storages: BTreeSet<&str> = copies.iter().map(|copy| copy.storage.as_str()).collect();
     if !storages.contains(storage) {
-        let others = if storages.is_empty() { "none".to_owned() } else { Vec::from_iter(storages).join(", ") };
-        bail!("dataset \"{dataset}\" has no copy in Storage \"{}\"; those with one: {others}", output::plain(storage));
+        let storage_list = if storages.is_empty() { "none".to_owned() } else { Vec::from_iter(storages).join(", ") };
+        bail!(
+            "dataset \"{dataset}\" has no copy in Storage \"{}\"; those with one: {storage_list}",
+            output::plain(storage)
+        );
     }
     let sql = format!(
         "select namespace, dataset, uri, bytes from homes where namespace = '{namespace}' and dataset = '{dataset}' and \
@@ -268,24 +271,24 @@ impl Removal<'_> {
     }
 
     /// Waits until a stage of the removal is over. If the hub refuses the removal until a remaining copy is verified,
-    /// verifies one and repeats the request. `verified` names the Storages that were already tried.
+    /// verifies one and repeats the request. `tried_storages` names the Storages that were already tried.
     async fn wait_once(
         &mut self,
         (namespace, name): (&str, &str),
         stage: Stage,
-        verified: &mut BTreeSet<String>,
+        tried_storages: &mut BTreeSet<String>,
     ) -> Result<Waited> {
         let timeout = self.timeout;
         let mut uri = format!("a copy of dataset {name}");
-        let waited = wait::until(timeout, async |_| {
-            let left = list(self.client, self.sql).await.context("the removal of its copies may continue")?;
-            let is_left = |copy: &&Row| {
+        let wait_result = wait::until(timeout, async |_| {
+            let listed_copies = list(self.client, self.sql).await.context("the removal of its copies may continue")?;
+            let is_being_removed = |copy: &&Row| {
                 (&*copy.namespace, &*copy.dataset) == (namespace, name) && self.removing.contains(&copy.uri)
             };
-            let row = left.iter().find(is_left);
+            let row = listed_copies.iter().find(is_being_removed);
             // A user who may remove copies may still lack the right to read the dataset.
-            let found = objects::require::<Dataset>(self.client, namespace, name).await.ok();
-            let status = found.and_then(|found| found.status).unwrap_or_default();
+            let stored_dataset = objects::require::<Dataset>(self.client, namespace, name).await.ok();
+            let status = stored_dataset.and_then(|stored_dataset| stored_dataset.status).unwrap_or_default();
             // None of the dataset's copies is listed any more. They were removed, unless the hub has only stopped
             // tracking one and has kept its files because they are in use.
             let Some(row) = row else {
@@ -300,24 +303,21 @@ impl Removal<'_> {
             match status.removal.as_deref() {
                 // The hub refuses the removal: verify a copy that will stay, then ask again.
                 Some(removal @ dataset::Removal { refusal: Some(why), .. }) => {
-                    let kept = format!("{uri} of dataset {name} is kept: {}", output::plain(why));
-                    let mut to_verify: Vec<&String> = removal.verify.iter().collect();
+                    let refusal_message = format!("{uri} of dataset {name} is kept: {}", output::plain(why));
+                    let mut candidate_storages: Vec<&String> = removal.verify.iter().collect();
                     // An older hub does not say which copies to verify, and accepts any current one.
                     if old_messages::asks_for_verification(why) {
-                        let staying =
-                            status.homes.iter().filter(|dataset_copy| !self.removing.contains(&dataset_copy.uri));
-                        to_verify.extend(
-                            staying
-                                .filter(|dataset_copy| status.is_current(dataset_copy))
-                                .map(|dataset_copy| &dataset_copy.storage),
-                        );
+                        let staying_copies = status.homes.iter().filter(|copy| !self.removing.contains(&copy.uri));
+                        let current_copies = staying_copies.filter(|copy| status.is_current(copy));
+                        candidate_storages.extend(current_copies.map(|copy| &copy.storage));
                     }
                     // Each Storage is tried only once. When none is left, the refusal is final.
-                    let storage = to_verify.into_iter().find(|storage| verified.insert((*storage).clone()));
-                    if let Err(error) = verify(self.client, row, storage.context(kept.clone())?).await {
+                    let storage =
+                        candidate_storages.into_iter().find(|storage| tried_storages.insert((*storage).clone()));
+                    if let Err(error) = verify(self.client, row, storage.context(refusal_message.clone())?).await {
                         eprintln!("{error:#}");
                     }
-                    self.request((namespace, name), stage).await.context(kept)?;
+                    self.request((namespace, name), stage).await.context(refusal_message)?;
                     Ok(Check::Done(Waited::Verified))
                 }
                 // The checks are over: the hub has approved the removal, or has none pending.
@@ -332,7 +332,7 @@ impl Removal<'_> {
         })
         .await?;
         let state = if stage == Stage::Check { "is still being checked" } else { "continues" };
-        waited.map_err(|why| {
+        wait_result.map_err(|why| {
             anyhow!(
                 "{uri} is still there after {timeout:?}{why}, and its removal {state} (see `fluvial describe dataset {name} -n \
                  {namespace}`): run this command again to finish"

@@ -12,45 +12,49 @@ use crate::commands::common::copy_state::{in_words, when};
 use crate::commands::common::{front_page, outcome};
 use crate::output::{self, Line, Tone};
 
-/// Summarises a dataset. `flag` is the namespace option to append to suggested commands, and may be empty.
-pub(super) fn summary(dataset: &Dataset, about: Option<&About>, flag: &str) -> Vec<Line> {
-    let unknown = DatasetStatus::default();
-    let status = dataset.status.as_ref().unwrap_or(&unknown);
-    let name = format!("{}{flag}", dataset.metadata.name);
+/// Summarises a dataset. `namespace_option` is appended to suggested commands, and may be empty.
+pub(super) fn summary(dataset: &Dataset, about: Option<&About>, namespace_option: &str) -> Vec<Line> {
+    let empty_status = DatasetStatus::default();
+    let status = dataset.status.as_ref().unwrap_or(&empty_status);
+    let name_arguments = format!("{}{namespace_option}", dataset.metadata.name);
 
     // Show the name, the description and the sources.
     let mut lines = vec![Line::fact("Dataset", &dataset.metadata.name)];
     let description = dataset.metadata.annotations.get(DESCRIPTION);
     lines.extend(description.map(|text| Line::fact("About", &Vec::from_iter(text.lines()).join(" "))));
     for source in dataset.sources() {
-        let patterns = [("only", &source.include), ("without", &source.exclude)];
-        let patterns = patterns.iter().filter(|(_, all)| !all.is_empty());
-        let patterns: String = patterns.map(|(which, all)| format!(", {which} {}", all.join(" "))).collect();
-        lines.push(Line::fact("Source", &(redacted(&source.mount_point) + &patterns)));
+        let filters = [("only", &source.include), ("without", &source.exclude)];
+        let filters_text: String = filters
+            .iter()
+            .filter(|(_, patterns)| !patterns.is_empty())
+            .map(|(label, patterns)| format!(", {label} {}", patterns.join(" ")))
+            .collect();
+        lines.push(Line::fact("Source", &(redacted(&source.mount_point) + &filters_text)));
     }
 
     // Show the contents, and the problems in the report of the last scan.
     lines.push(Line::fact("Contents", &contents(status)));
     if let Some(report) = &status.report {
-        let (causes, is_whole) = outcome::causes(&[report], usize::MAX);
+        let (causes, names_every_file) = outcome::causes(&[report], usize::MAX);
         lines.extend(causes);
         lines.extend(
-            (!is_whole).then(|| Line::new(Tone::Faint, format!("  To list them: fluvial dataset report {name}"))),
+            (!names_every_file)
+                .then(|| Line::new(Tone::Faint, format!("  To list them: fluvial dataset report {name_arguments}"))),
         );
     }
-    lines.extend(about.iter().flat_map(|about| front_page::summary(about, &dataset.metadata.name, flag)));
+    lines.extend(about.iter().flat_map(|about| front_page::summary(about, &dataset.metadata.name, namespace_option)));
     if dataset.metadata.annotations.get(READ_CONTENTS).is_some_and(|value| value == "false") {
         lines.push(Line::fact(
             "Tables",
-            &format!("not read until `fluvial dataset annotate {name} --read-contents true`"),
+            &format!("not read until `fluvial dataset annotate {name_arguments} --read-contents true`"),
         ));
     }
 
     // Show the copies, and the CopyRules that maintain them. The field `homes` lists the copies.
     lines.extend(status.homes.iter().map(|dataset_copy| copy_line(dataset, status, dataset_copy)));
-    lines.extend(next_steps(dataset, status, flag));
+    lines.extend(next_steps(dataset, status, namespace_option));
     if status.homes.is_empty() {
-        lines.push(Line::fact("Copies", &format!("none; `fluvial sync {name} --to TARGET` makes one")));
+        lines.push(Line::fact("Copies", &format!("none; `fluvial sync {name_arguments} --to TARGET` makes one")));
     }
     for rule in status.protection.iter().flat_map(|protection| &protection.rules).filter(|state| !state.rule.is_empty())
     {
@@ -64,7 +68,10 @@ pub(super) fn summary(dataset: &Dataset, about: Option<&About>, flag: &str) -> V
         problems(dataset, status).iter().map(|problem| Line { tone: Tone::Bad, ..Line::fact("Problem", problem) }),
     );
     if status.root.is_some() {
-        lines.push(Line::fact("To read it", &format!("`fluvial ls {name}`, or `fluvial mount {name} DIRECTORY`")));
+        lines.push(Line::fact(
+            "To read it",
+            &format!("`fluvial ls {name_arguments}`, or `fluvial mount {name_arguments} DIRECTORY`"),
+        ));
         lines.extend(about.map(|about| Line::fact("In Python", &about.python)));
     }
     lines
@@ -107,16 +114,18 @@ fn is_exact(copy: &DatasetCopy) -> bool {
 }
 
 /// Advice, without duplicates, for the copies that are incomplete, damaged, out of date or different from the source.
-/// `flag` is the namespace option for the suggested commands.
-fn next_steps(dataset: &Dataset, status: &DatasetStatus, flag: &str) -> Vec<Line> {
+/// `namespace_option` is appended to the suggested commands.
+fn next_steps(dataset: &Dataset, status: &DatasetStatus, namespace_option: &str) -> Vec<Line> {
     let name = &dataset.metadata.name;
     let has_rule = status.protection.iter().flat_map(|protection| &protection.rules).any(|rule| !rule.rule.is_empty());
-    let step = |copy: &DatasetCopy| match copy.state {
-        _ if dataset.has_source_in(copy) || copy.outage.is_some() => None,
-        CopyState::Incomplete if status.first_sync.is_some() => {
-            Some(Line::fact("First sync", &format!("is under way: `fluvial op list{flag}` shows its progress")))
+    let advice_for = |copy: &DatasetCopy| match copy.state {
+        CopyState::Incomplete if status.first_sync.is_some() => Some(Line::fact(
+            "First sync",
+            &format!("is under way: `fluvial op list{namespace_option}` shows its progress"),
+        )),
+        CopyState::Damaged => {
+            Some(Line::fact("To repair", &format!("`fluvial verify {name} --repair{namespace_option}`")))
         }
-        CopyState::Damaged => Some(Line::fact("To repair", &format!("`fluvial verify {name} --repair{flag}`"))),
         // No CopyRule will update this outdated mirror, so the user has to.
         CopyState::Ready | CopyState::Incomplete if copy.mirror && !has_rule && !is_current(status, copy) => {
             Some(Line::fact("To update", "repeat the copy's `fluvial sync`"))
@@ -128,7 +137,8 @@ fn next_steps(dataset: &Dataset, status: &DatasetStatus, flag: &str) -> Vec<Line
         _ => None,
     };
     let mut lines = Vec::new();
-    for line in status.homes.iter().filter_map(step) {
+    let reachable_copies = status.homes.iter().filter(|copy| !dataset.has_source_in(copy) && copy.outage.is_none());
+    for line in reachable_copies.filter_map(advice_for) {
         if !lines.contains(&line) {
             lines.push(line);
         }
@@ -146,15 +156,17 @@ fn problems(dataset: &Dataset, status: &DatasetStatus) -> Vec<String> {
         _ if condition.reason == READING_METADATA => false,
         _ => condition.status == ConditionStatus::False,
     };
-    let conditions = status.conditions.iter().filter(is_problem).map(|condition| condition.message.clone());
-    let rules =
+    let condition_problems = status.conditions.iter().filter(is_problem).map(|condition| condition.message.clone());
+    let rule_problems =
         status.protection.iter().flat_map(|protection| &protection.rules).filter_map(|rule| rule.problem.clone());
-    let ungranted = status.outside.iter().map(|place| place.reason.clone());
-    let mut all: Vec<String> = Vec::new();
-    for problem in dataset.redundancy().risk.into_iter().chain(rules).chain(ungranted).chain(conditions) {
-        if !problem.is_empty() && !all.iter().any(|known| known.contains(&problem)) {
-            all.push(problem);
+    let grant_problems = status.outside.iter().map(|place| place.reason.clone());
+    let mut messages: Vec<String> = Vec::new();
+    for problem in
+        dataset.redundancy().risk.into_iter().chain(rule_problems).chain(grant_problems).chain(condition_problems)
+    {
+        if !problem.is_empty() && !messages.iter().any(|message| message.contains(&problem)) {
+            messages.push(problem);
         }
     }
-    all
+    messages
 }

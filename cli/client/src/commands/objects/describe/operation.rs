@@ -13,28 +13,30 @@ use crate::output::{self, Line, Tone};
 
 /// Summarises an operation of any kind. Suggested commands name its namespace unless that is `usual_namespace`.
 pub(super) fn summary(operation: &Value, usual_namespace: &str) -> Result<Vec<Line>> {
-    let stored = &operation["status"];
+    let status_json = &operation["status"];
     let status: OperationStatus =
-        if stored.is_null() { OperationStatus::default() } else { objects::decode_answer(stored)? };
+        if status_json.is_null() { OperationStatus::default() } else { objects::decode_answer(status_json)? };
     let name = output::cell(&operation["metadata"]["name"]);
     let mut lines = vec![Line::fact("Operation", &format!("{name} ({})", work_of(operation)))];
     lines.extend(dataset_of(operation).map(|dataset| Line::fact("Dataset", dataset)));
     // A copy to a single target shows its route. Other operations show the cluster that runs them.
-    if stored["plan"].is_object() && operation["spec"]["mode"] != "verify" && stored["targets"].is_null() {
-        lines.extend(route(&objects::decode_answer::<MigratePlan>(&stored["plan"])?));
+    let is_copy_to_one_target =
+        status_json["plan"].is_object() && operation["spec"]["mode"] != "verify" && status_json["targets"].is_null();
+    if is_copy_to_one_target {
+        lines.extend(route(&objects::decode_answer::<MigratePlan>(&status_json["plan"])?));
     } else if !status.executor.is_empty() {
         lines.push(Line::fact("Cluster", &status.executor));
     }
     if let Some(schedule) = operation["spec"]["schedule"].as_str().filter(|schedule| !schedule.is_empty()) {
-        let next = status.runs.as_ref().and_then(|runs| runs.next_schedule_time);
+        let next_time = status.runs.as_ref().and_then(|runs| runs.next_schedule_time);
         lines.push(Line::fact(
             "Schedule",
-            &next.map_or(schedule.to_owned(), |next| format!("{schedule}, next at {next:.0}")),
+            &next_time.map_or(schedule.to_owned(), |next_time| format!("{schedule}, next at {next_time:.0}")),
         ));
     }
     let outcome = Outcome::of(operation, usual_namespace, None)?;
-    lines.push(Line::fact("State", &state(stored, &status, outcome.is_success())));
-    for step in stored["steps"].as_array().into_iter().flatten() {
+    lines.push(Line::fact("State", &state(status_json, &status, outcome.is_success())));
+    for step in status_json["steps"].as_array().into_iter().flatten() {
         let parts = ["name", "phase", "message"].map(|field| output::cell(&step[field]));
         lines.push(Line::fact("Step", parts.join(": ").trim_end_matches(": ")));
     }
@@ -49,8 +51,9 @@ pub(super) fn summary(operation: &Value, usual_namespace: &str) -> Result<Vec<Li
         None => lines.push(Line::fact("Message", &status.message)),
     }
     // Show the result if the operation has ended, or is waiting for its next pass.
-    if status.phase.is_final() || stored["passes"]["nextTime"].is_string() {
-        lines.extend(outcome.lines(0));
+    if status.phase.is_final() || status_json["passes"]["nextTime"].is_string() {
+        let other_line_count = 0;
+        lines.extend(outcome.lines(other_line_count));
     }
     Ok(lines)
 }

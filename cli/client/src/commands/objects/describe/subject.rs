@@ -28,15 +28,16 @@ pub(super) async fn find(client: &Client, namespace: &str, word: &str) -> Result
     }
     if is_location(word) {
         let datasets = objects::list::<Dataset>(client, namespace).await?;
-        let holders = holders(&datasets, &location::parse(word)?, &[]);
+        let remote_clusters = &[];
+        let holders = holders(&datasets, &location::parse(word)?, remote_clusters);
         let Some(holder) = holders.first() else {
             bail!("{} lies in no source or copy that this fleet knows; `fluvial status` lists those", redacted(word));
         };
-        let others: BTreeSet<&str> =
+        let other_datasets: BTreeSet<&str> =
             holders.iter().map(|holder| holder.dataset).filter(|dataset| *dataset != holder.dataset).collect();
-        if !others.is_empty() {
-            let others = Vec::from_iter(others).join(", ");
-            eprintln!("note: other datasets have {} too, each with its own copies: {others}", redacted(word));
+        if !other_datasets.is_empty() {
+            let other_datasets = Vec::from_iter(other_datasets).join(", ");
+            eprintln!("note: other datasets have {} too, each with its own copies: {other_datasets}", redacted(word));
         }
         return Ok((Dataset::INFO.plural.to_owned(), holder.dataset.to_owned()));
     }
@@ -46,8 +47,9 @@ pub(super) async fn find(client: &Client, namespace: &str, word: &str) -> Result
         );
     }
     // Try datasets first. A rule or a Storage often has the same name as its dataset, whose summary mentions them too.
-    let likeliest: [&KindInfo; 5] = [&Dataset::INFO, &Storage::INFO, &Cluster::INFO, &CopyRule::INFO, &Placement::INFO];
-    for info in likeliest.into_iter().chain(OPERATIONS).filter(|info| info.name_rule.problem(word).is_none()) {
+    let likeliest_kinds: [&KindInfo; 5] =
+        [&Dataset::INFO, &Storage::INFO, &Cluster::INFO, &CopyRule::INFO, &Placement::INFO];
+    for info in likeliest_kinds.into_iter().chain(OPERATIONS).filter(|info| info.name_rule.problem(word).is_none()) {
         let path = client::with_query(&objects::path(info, namespace, Some(word)), [client::VISIBLE]);
         match client::get(client, &path, JSON).await {
             Ok(_) => return Ok((info.plural.to_owned(), word.to_owned())),

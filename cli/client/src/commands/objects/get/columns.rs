@@ -77,9 +77,9 @@ fn unmet_message(conditions: &[Condition], kind: &str) -> Option<String> {
 
 /// Builds a dataset's row for `fluvial get`. The column Reason shows its most important problem.
 fn dataset(dataset: &Dataset) -> Row {
-    let unknown = DatasetStatus::default();
+    let empty_status = DatasetStatus::default();
     let redundancy = dataset.redundancy();
-    let status = dataset.status.as_ref().unwrap_or(&unknown);
+    let status = dataset.status.as_ref().unwrap_or(&empty_status);
     let state = match status.phase {
         DatasetPhase::Failed => "Failed",
         _ if redundancy.risk.is_some() => "AtRisk",
@@ -89,20 +89,21 @@ fn dataset(dataset: &Dataset) -> Row {
         DatasetPhase::NotBound | DatasetPhase::Pending => "Pending",
     };
     // Before the first scan, a zero means that the number is unknown.
-    let known = |number: u64| if status.root.is_some() || number > 0 { json!(number) } else { json!("-") };
-    let wanted = redundancy.wanted.map(|wanted| format!("/{wanted}")).unwrap_or_default();
+    let number_cell = |number: u64| if status.root.is_some() || number > 0 { json!(number) } else { json!("-") };
+    let wanted_suffix = redundancy.wanted.map(|count| format!("/{count}")).unwrap_or_default();
     // Count copies as a CopyRule does: leave out those in `status.outside`, the locations that the namespace is no
     // longer granted.
     let is_ungranted =
         |copy: &&DatasetCopy| status.has_current(copy) && status.outside.iter().any(|outside| outside.uri == copy.uri);
-    let ungranted = if redundancy.wanted.is_some() { status.homes.iter().filter(is_ungranted).count() } else { 0 };
-    let copies = (redundancy.copies as usize).saturating_sub(ungranted);
+    let ungranted_copies =
+        if redundancy.wanted.is_some() { status.homes.iter().filter(is_ungranted).count() } else { 0 };
+    let copies = (redundancy.copies as usize).saturating_sub(ungranted_copies);
     let sources: Vec<String> = dataset.sources().iter().map(|source| redacted(&source.mount_point)).collect();
     let cells = vec![
-        ("Size", Style::Bytes, known(status.total_bytes)),
-        ("Files", Style::Count, known(status.files)),
-        ("Version", Style::Count, known(status.version)),
-        ("Copies", Style::Count, json!(format!("{copies}{wanted}"))),
+        ("Size", Style::Bytes, number_cell(status.total_bytes)),
+        ("Files", Style::Count, number_cell(status.files)),
+        ("Version", Style::Count, number_cell(status.version)),
+        ("Copies", Style::Count, json!(format!("{copies}{wanted_suffix}"))),
         ("State", Style::Text, json!(state)),
         ("Cached", Style::Wide, json!(status.cache_states.get("cachedPercentage"))),
         ("Source", Style::Text, json!(sources.join(","))),
@@ -111,14 +112,20 @@ fn dataset(dataset: &Dataset) -> Row {
 
     // The reason is the first of: why the dataset is not ready, a risk of loss, a problem with a source, a missing
     // grant.
-    let unready = match state {
+    let unready_reason = match state {
         "Failed" | "Pending" => {
             unmet_message(&status.conditions, scanned::CONDITION).or_else(|| unmet_message(&status.conditions, "Ready"))
         }
         _ => None,
     };
     let missing_grant = || status.outside.first().map(|place| place.reason.clone());
-    (cells, unready.or(redundancy.risk).or_else(|| status.source_problem().map(str::to_owned)).or_else(missing_grant))
+    (
+        cells,
+        unready_reason
+            .or(redundancy.risk)
+            .or_else(|| status.source_problem().map(str::to_owned))
+            .or_else(missing_grant),
+    )
 }
 
 /// Builds a Storage's row for `fluvial get`. The column Reason shows why it is unreachable or not ready. `status.homes`
@@ -132,12 +139,12 @@ fn storage(storage: &Storage) -> Row {
         _ => ("Ready", None),
     };
     // The hub hides the usage from a team, since it includes other teams' copies. Show a dash then.
-    let known = |number: u64| if status.observed_generation > 0 { json!(number) } else { json!("-") };
+    let usage_cell = |number: u64| if status.observed_generation > 0 { json!(number) } else { json!("-") };
     let cells = vec![
         ("Cluster", Style::Text, json!(storage.spec.cluster)),
         ("Uri", Style::Text, json!(redacted(&storage.spec.uri))),
-        ("Copies", Style::Count, known(status.homes)),
-        ("Used", Style::Bytes, known(status.used_bytes)),
+        ("Copies", Style::Count, usage_cell(status.homes)),
+        ("Used", Style::Bytes, usage_cell(status.used_bytes)),
         ("State", Style::Text, json!(state)),
     ];
     (cells, reason)
@@ -148,8 +155,8 @@ fn storage(storage: &Storage) -> Row {
 fn access_grant(AccessGrant { spec, .. }: &AccessGrant) -> Row {
     let cell = |names: &[String], selector: &Option<LabelSelector>| {
         let labels = selector.iter().map(LabelSelector::to_string).filter(|text| !text.is_empty());
-        let all: Vec<String> = names.iter().cloned().chain(labels).collect();
-        json!(if all.is_empty() { "-".to_owned() } else { all.join(",") })
+        let entries: Vec<String> = names.iter().cloned().chain(labels).collect();
+        json!(if entries.is_empty() { "-".to_owned() } else { entries.join(",") })
     };
     let paths = spec.storage_paths.iter().map(|granted| format!("{}:{}", granted.storage, granted.path));
     let storages: Vec<String> = spec.storages.iter().cloned().chain(paths).collect();

@@ -21,12 +21,12 @@ const HEADINGS: [&str; 7] = ["NAMESPACE", "KIND", "DATASET", "STATE", "SUBMITTED
 const WIDE_HEADINGS: [&str; 8] = ["NAMESPACE", "NAME", "KIND", "DATASET", "PHASE", "DONE", "AGE", "REASON"];
 
 /// Prints the operations of all `kinds` in one table, newest first.
-pub(super) async fn print(client: &Client, kinds: &[&Kind], which: ObjectFilter<'_>, wide: bool) -> Result<()> {
+pub(super) async fn print(client: &Client, kinds: &[&Kind], filter: ObjectFilter<'_>, wide: bool) -> Result<()> {
     // Within a single namespace, skip the column NAMESPACE.
-    let first_column = usize::from(which.namespace.is_some());
+    let first_column = usize::from(filter.namespace.is_some());
     let mut rows = Vec::new();
     for kind in kinds {
-        let mut list = get::fetch(client, kind, which, JSON).await?;
+        let mut list = get::fetch(client, kind, filter, JSON).await?;
         for item in list["items"].as_array_mut().into_iter().flatten() {
             item["kind"] = kind.kind.as_str().into();
             // Creation times are whole seconds. Operations from the same second are ordered by their last change.
@@ -74,19 +74,23 @@ fn reason_and_message(operation: &Value) -> [String; 2] {
 fn row(operation: &Value) -> Vec<String> {
     let status = &operation["status"];
     let [reason, message] = reason_and_message(operation);
-    let state = match phase(operation).as_str() {
-        _ if status["problem"].is_object() => "Held up".to_owned(),
-        "Pending" if reason == "Following" => reason,
-        // `percent` returns `-` for an unknown total, which is left out here.
-        "Executing" => format!("Running {}", percent(operation)).trim_end_matches(" -").to_owned(),
-        phase => phase.to_owned(),
+    let is_held_up = status["problem"].is_object();
+    let state = if is_held_up {
+        "Held up".to_owned()
+    } else {
+        match phase(operation).as_str() {
+            "Pending" if reason == "Following" => reason,
+            // `percent` returns `-` for an unknown total, which is left out here.
+            "Executing" => format!("Running {}", percent(operation)).trim_end_matches(" -").to_owned(),
+            phase => phase.to_owned(),
+        }
     };
     // The result of a finished sync begins with the counts of its changed files.
     let changes = serde_json::from_value::<Changes>(status["changes"].clone()).ok();
-    let result = match changes.filter(|_| status["reason"] == "Synced").map(|changes| changes.counts()) {
-        Some(counts) => format!("{counts}; {message}"),
-        None if status["problem"].is_object() => format!("{}: {message}", output::cell(&status["problem"]["reason"])),
-        None => message,
+    let result = match changes {
+        Some(changes) if status["reason"] == "Synced" => format!("{}; {message}", changes.counts()),
+        _ if is_held_up => format!("{}: {message}", output::cell(&status["problem"]["reason"])),
+        _ => message,
     };
     vec![
         output::cell(&operation["metadata"]["namespace"]),

@@ -153,12 +153,12 @@ impl<'a> Download<'a> {
     /// directory. An empty `path` means the whole dataset.
     pub(super) async fn copy(&self, name: &str, path: &str, mut target: PathBuf) -> Result<Copied> {
         // Look the path up directly. If that fails, it may lead through symbolic links.
-        let found = match self.stat(path).await? {
+        let lookup = match self.stat(path).await? {
             Some(entry) => Some(Found { source: path.to_owned(), entry }),
             None => self.resolve("", path).await?,
         };
         let Found { source, entry } =
-            found.with_context(|| format!("the dataset has no \"{path}\": see `fluvial dataset ls`"))?;
+            lookup.with_context(|| format!("the dataset has no \"{path}\": see `fluvial dataset ls`"))?;
         // As with `cp`, the copy goes inside an existing directory. The exception is a repeated download of a whole
         // dataset with --force or --skip-existing, which updates its earlier copy.
         let is_repeat = path.is_empty() && self.existing != Existing::Refuse && self.has_copy_in(&target);
@@ -169,15 +169,15 @@ impl<'a> Download<'a> {
         if target.is_dir() && !is_repeat {
             target = checked_join(&target, path.rsplit('/').next().filter(|last| !last.is_empty()).unwrap_or(name))?;
         }
-        let top = Item { source, entry, target: target.clone(), depth: 0, followed: Vec::new() };
-        let is_new = !target.exists();
-        let copied = self.copy_tree(top).await;
-        if path.is_empty() && is_new {
+        let root_item = Item { source, entry, target: target.clone(), depth: 0, followed: Vec::new() };
+        let is_new_target = !target.exists();
+        let copy_result = self.copy_tree(root_item).await;
+        if path.is_empty() && is_new_target {
             // Mark the new directory as this dataset's copy. A failure is harmless: on a file system without extended
             // attributes, a repeated copy goes inside this one and overwrites nothing.
             let _ = xattr::set(&target, COPY_OF, self.dataset.as_bytes());
         }
-        copied
+        copy_result
     }
 
     /// Whether `directory` was created by an earlier download of this whole dataset, as its extended attribute
@@ -214,31 +214,31 @@ impl<'a> Download<'a> {
     /// Resolves `path` relative to `directory`, following symbolic links. `None` if it leads to nothing in the dataset.
     async fn resolve(&self, directory: &str, path: &str) -> Result<Option<Found>> {
         let reversed_components = |path: &str| path.rsplit('/').map(str::to_owned).collect::<Vec<_>>();
-        let mut resolved = directory.to_owned();
+        let mut resolved_path = directory.to_owned();
         // A stack of the path components that are still to be resolved, with the next one on top.
-        let mut pending = reversed_components(path);
-        let mut links = 0;
-        while let Some(name) = pending.pop() {
-            let next = match name.as_str() {
-                "" | "." => resolved.clone(),
-                ".." if resolved.is_empty() => break,
-                ".." => parent(&resolved).to_owned(),
-                name => joined(&resolved, name),
+        let mut pending_components = reversed_components(path);
+        let mut links_followed = 0;
+        while let Some(name) = pending_components.pop() {
+            let next_path = match name.as_str() {
+                "" | "." => resolved_path.clone(),
+                ".." if resolved_path.is_empty() => break,
+                ".." => parent(&resolved_path).to_owned(),
+                name => joined(&resolved_path, name),
             };
             // `.` and `..` lead to a directory that is already resolved, so no request is needed.
-            if next.len() <= resolved.len() && !pending.is_empty() {
-                resolved = next;
+            if next_path.len() <= resolved_path.len() && !pending_components.is_empty() {
+                resolved_path = next_path;
                 continue;
             }
-            match self.stat(&next).await? {
-                Some(entry) if entry["type"] != "symlink" && pending.is_empty() => {
-                    return Ok(Some(Found { source: next, entry }));
+            match self.stat(&next_path).await? {
+                Some(entry) if entry["type"] != "symlink" && pending_components.is_empty() => {
+                    return Ok(Some(Found { source: next_path, entry }));
                 }
-                Some(entry) if entry["type"] != "symlink" => resolved = next,
+                Some(entry) if entry["type"] != "symlink" => resolved_path = next_path,
                 // Replace a relative link by its target's components. An absolute link leads out of the dataset.
-                Some(link) if links < MAX_LINKS && !text(&link, "target").starts_with('/') => {
-                    links += 1;
-                    pending.extend(reversed_components(text(&link, "target")));
+                Some(link) if links_followed < MAX_LINKS && !text(&link, "target").starts_with('/') => {
+                    links_followed += 1;
+                    pending_components.extend(reversed_components(text(&link, "target")));
                 }
                 _ => break,
             }
@@ -253,8 +253,8 @@ impl<'a> Download<'a> {
     async fn replace_outside_link(&self, mut item: Item) -> Result<Item> {
         let target = text(&item.entry, "target");
         // An absolute link means the same wherever the copy is.
-        let works = target.starts_with('/') || stays_inside(target, item.depth);
-        if item.entry["type"] != "symlink" || works || self.keeps_links {
+        let works_in_copy = target.starts_with('/') || stays_inside(target, item.depth);
+        if item.entry["type"] != "symlink" || works_in_copy || self.keeps_links {
             return Ok(item);
         }
         item.followed.push(item.source.clone());
@@ -276,31 +276,31 @@ impl<'a> Download<'a> {
         let is_tree = top.entry["type"] == "directory";
         let mut files = 0;
         let mut bytes = 0;
-        let mut skipped = 0;
-        let mut lost = 0;
+        let mut skipped_files = 0;
+        let mut lost_files = 0;
         let mut batch = vec![top];
         // Directories that are left to list, each with the name after which its next page begins.
-        let mut pending = Vec::new();
+        let mut pending_directories = Vec::new();
         loop {
             // Write the entries of the current batch concurrently. In a directory tree, a lost file does not stop the
             // others.
-            let copies = futures::stream::iter(std::mem::take(&mut batch)).map(|item| async move {
+            let writes = futures::stream::iter(std::mem::take(&mut batch)).map(|item| async move {
                 let item = self.replace_outside_link(item).await?;
                 match self.write_entry(&item.source, &item.entry, &item.target).await {
                     Err(error) if is_tree && is_lost(&error) => {
                         eprintln!("lost: {}", output::plain(&format!("{error:#}")));
                         Ok((item, Outcome::Lost))
                     }
-                    done => done
+                    write_result => write_result
                         .with_context(|| format!("writing {}", item.target.display()))
                         .map(|outcome| (item, outcome)),
                 }
             });
-            for (item, outcome) in copies.buffer_unordered(PARALLEL_FILES).try_collect::<Vec<_>>().await? {
+            for (item, outcome) in writes.buffer_unordered(PARALLEL_FILES).try_collect::<Vec<_>>().await? {
                 match (outcome, item.entry["size"].as_u64()) {
-                    (Outcome::Skipped, _) => skipped += 1,
-                    (Outcome::Lost, _) => lost += 1,
-                    _ if item.entry["type"] == "directory" => pending.push((item, String::new())),
+                    (Outcome::Skipped, _) => skipped_files += 1,
+                    (Outcome::Lost, _) => lost_files += 1,
+                    _ if item.entry["type"] == "directory" => pending_directories.push((item, String::new())),
                     (_, Some(size)) => {
                         files += 1;
                         bytes += size;
@@ -310,12 +310,17 @@ impl<'a> Download<'a> {
             }
 
             // Finish if no directory is left. Otherwise the next page of a directory becomes the next batch.
-            let Some((directory, after)) = pending.pop() else {
-                let count = |files| output::count(files, "file", "files");
-                if skipped > 0 {
-                    eprintln!("left {} as they are", output::count(skipped, "existing file", "existing files"));
+            let Some((directory, after)) = pending_directories.pop() else {
+                let files_text = |files| output::count(files, "file", "files");
+                if skipped_files > 0 {
+                    eprintln!("left {} as they are", output::count(skipped_files, "existing file", "existing files"));
                 }
-                ensure!(lost == 0, "{} could not be read; the other {} are in {top_target}", count(lost), count(files));
+                ensure!(
+                    lost_files == 0,
+                    "{} could not be read; the other {} are in {top_target}",
+                    files_text(lost_files),
+                    files_text(files)
+                );
                 return Ok(Copied { files, bytes, target: top_target });
             };
             let Page { entries, next } = self.page(&directory.source, &after).await?;
@@ -331,7 +336,7 @@ impl<'a> Download<'a> {
                     followed: directory.followed.clone(),
                 });
             }
-            pending.extend(next.map(|after| (directory, after)));
+            pending_directories.extend(next.map(|after| (directory, after)));
         }
     }
 
@@ -366,9 +371,10 @@ impl<'a> Download<'a> {
     /// Creates one directory, link or file at `target`. A file is written under a temporary name, and renamed when it
     /// is complete.
     async fn write_entry(&self, source: &str, entry: &Value, target: &Path) -> Result<Outcome> {
-        let existing = target.symlink_metadata().ok();
-        let merges_directories = entry["type"] == "directory" && existing.as_ref().is_some_and(fs::Metadata::is_dir);
-        if existing.is_some() && !merges_directories && self.existing == Existing::Skip {
+        let existing_metadata = target.symlink_metadata().ok();
+        let merges_directories =
+            entry["type"] == "directory" && existing_metadata.as_ref().is_some_and(fs::Metadata::is_dir);
+        if existing_metadata.is_some() && !merges_directories && self.existing == Existing::Skip {
             return Ok(Outcome::Skipped);
         }
         let mode = u32::from_str_radix(text(entry, "mode"), 8).ok().map(|mode| mode & 0o777);
@@ -379,11 +385,11 @@ impl<'a> Download<'a> {
             return Ok(Outcome::Copied);
         }
         ensure!(
-            existing.is_none() || self.existing == Existing::Overwrite,
+            existing_metadata.is_none() || self.existing == Existing::Overwrite,
             "it exists: overwrite it with --force, or leave it with --skip-existing"
         );
         if entry["type"] == "symlink" {
-            if existing.is_some() {
+            if existing_metadata.is_some() {
                 fs::remove_file(target)?;
             }
             std::os::unix::fs::symlink(text(entry, "target"), target)?;
@@ -392,7 +398,7 @@ impl<'a> Download<'a> {
 
         // Choose the file's mode. `FILE_MODE` is only a placeholder for sources without modes. In that case a replaced
         // file keeps its own mode, and a new file gets `FILE_MODE` less the umask.
-        let existing_mode = existing.filter(fs::Metadata::is_file).map(|old| old.permissions().mode() & 0o777);
+        let existing_mode = existing_metadata.filter(fs::Metadata::is_file).map(|old| old.permissions().mode() & 0o777);
         let exact_mode = mode.filter(|mode| *mode != FILE_MODE).or(existing_mode);
 
         // Download into a temporary file, set its mode and time, and rename it.

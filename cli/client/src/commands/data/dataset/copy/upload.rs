@@ -80,46 +80,46 @@ impl Upload<'_> {
             }
             stat => stat?["items"][0]["type"] == "directory",
         };
-        let top = if is_directory { path_inside(&path, local)? } else { path };
+        let root_target = if is_directory { path_inside(&path, local)? } else { path };
 
-        // Walk the local tree depth first. `levels` has the open directories, and `running` the uploads in progress.
+        // Walk the local tree depth first.
         let mut files = 0;
         let mut bytes = 0;
-        let mut running = FuturesUnordered::new();
-        let mut next = Some((local.to_owned(), top.clone()));
-        let mut levels = Vec::<Level>::new();
-        while let Some((local, target)) = next.take() {
-            let unreadable = || format!("reading {}", local.display());
-            let stat = fs::metadata(&local).with_context(unreadable)?;
+        let mut running_uploads = FuturesUnordered::new();
+        let mut next_entry = Some((local.to_owned(), root_target.clone()));
+        let mut open_directories = Vec::<Level>::new();
+        while let Some((local, target)) = next_entry.take() {
+            let reading_context = || format!("reading {}", local.display());
+            let stat = fs::metadata(&local).with_context(reading_context)?;
             if stat.is_dir() {
                 let identity = (stat.dev(), stat.ino());
                 ensure!(
-                    levels.iter().all(|level| level.identity != identity),
+                    open_directories.iter().all(|level| level.identity != identity),
                     "{local:?} is a link to a directory above it"
                 );
-                let entries = fs::read_dir(&local).with_context(unreadable)?;
-                levels.push(Level { identity, entries, target: target.clone() });
+                let entries = fs::read_dir(&local).with_context(reading_context)?;
+                open_directories.push(Level { identity, entries, target: target.clone() });
             } else {
                 ensure!(stat.is_file(), "{local:?} is neither a file nor a directory");
                 files += 1;
                 bytes += stat.len();
             }
-            running.push(self.upload_entry(local, stat, target));
-            if running.len() == PARALLEL_FILES {
-                running.try_next().await?;
+            running_uploads.push(self.upload_entry(local, stat, target));
+            if running_uploads.len() == PARALLEL_FILES {
+                running_uploads.try_next().await?;
             }
             // Take the next entry of the deepest open directory, and close the directories that are finished.
-            while next.is_none()
-                && let Some(level) = levels.last_mut()
+            while next_entry.is_none()
+                && let Some(level) = open_directories.last_mut()
             {
                 match level.entries.next().transpose().with_context(|| format!("listing for {:?}", level.target))? {
-                    Some(entry) => next = Some((entry.path(), path_inside(&level.target, &entry.path())?)),
-                    None => drop(levels.pop()),
+                    Some(entry) => next_entry = Some((entry.path(), path_inside(&level.target, &entry.path())?)),
+                    None => drop(open_directories.pop()),
                 }
             }
         }
-        running.try_collect::<()>().await?;
-        Ok(Copied { files, bytes, target: top })
+        running_uploads.try_collect::<()>().await?;
+        Ok(Copied { files, bytes, target: root_target })
     }
 
     /// Creates one directory or uploads one file. Starts again after an outage, after the agent has lost the partial
@@ -130,12 +130,12 @@ impl Upload<'_> {
         let mut outage = Outage::new();
         let mut may_be_stored = false;
         loop {
-            let done = if metadata.is_dir() {
+            let outcome = if metadata.is_dir() {
                 self.call(Method::PUT, "tree", &[("path", &target)], Vec::new()).await.map(drop)
             } else {
                 self.upload_file(&local, &target, exclusive).await
             };
-            let Err(error) = done else { return Ok(()) };
+            let Err(error) = outcome else { return Ok(()) };
             // After a timeout or a broken connection, it is unknown what the agent has stored, so the file is sent
             // again from its beginning. The codes 429 and 503 have been retried by `call` already.
             if let Some(failure) = error.downcast_ref::<Failure>()
@@ -167,33 +167,40 @@ impl Upload<'_> {
     async fn upload_file(&self, local: &Path, target: &str, exclusive: bool) -> Result<()> {
         let file = File::open(local)?;
         let id = format!("{:032x}", rand::random::<u128>());
-        let before = file.metadata()?;
-        let upload = [("path", target), ("upload", id.as_str())];
-        let size = before.len();
-        let mode = format!("{:o}", before.mode() & 0o777);
+        let initial_metadata = file.metadata()?;
+        let upload_query = [("path", target), ("upload", id.as_str())];
+        let size = initial_metadata.len();
+        let mode = format!("{:o}", initial_metadata.mode() & 0o777);
         // An empty file is sent as one empty piece.
         for offset in (0..size.max(1)).step_by(PIECE_BYTES as usize) {
             let mut data = vec![0; (size - offset).min(PIECE_BYTES) as usize];
-            let read = file.read_exact_at(&mut data, offset);
-            let now = file.metadata()?;
+            let read_result = file.read_exact_at(&mut data, offset);
+            let current_metadata = file.metadata()?;
             // Send the piece only if the size and the modification time are still those from the start.
-            let sent = if (now.len(), now.modified()?) == (size, before.modified()?) {
-                read?;
-                let [size, at] = [size, offset].map(|number| number.to_string());
-                let [more, exclusive] = [offset + PIECE_BYTES < now.len(), exclusive].map(|flag| flag.to_string());
-                let piece =
-                    [("size", &*size), ("mode", &mode), ("exclusive", &exclusive), ("offset", &at), ("more", &more)];
-                self.call(Method::PUT, "file", &[&upload[..], &piece].concat(), data).await
-            } else {
-                Err(anyhow!("it changed while it was read"))
-            };
-            if sent.is_err() && offset > 0 {
+            let send_result =
+                if (current_metadata.len(), current_metadata.modified()?) == (size, initial_metadata.modified()?) {
+                    read_result?;
+                    let has_more_pieces = offset + PIECE_BYTES < current_metadata.len();
+                    let [size_text, offset_text] = [size, offset].map(|number| number.to_string());
+                    let [more_text, exclusive_text] = [has_more_pieces, exclusive].map(|flag| flag.to_string());
+                    let piece_query = [
+                        ("size", &*size_text),
+                        ("mode", &mode),
+                        ("exclusive", &exclusive_text),
+                        ("offset", &offset_text),
+                        ("more", &more_text),
+                    ];
+                    self.call(Method::PUT, "file", &[&upload_query[..], &piece_query].concat(), data).await
+                } else {
+                    Err(anyhow!("it changed while it was read"))
+                };
+            if send_result.is_err() && offset > 0 {
                 // Discard the pieces that were sent already. If this request fails too, the agent discards them after
                 // the upload has been idle for a while.
-                let path = client::with_query(&format!("{}/upload", self.source), upload);
+                let path = client::with_query(&format!("{}/upload", self.source), upload_query);
                 let _ = client::write(self.client, Method::DELETE, &path, None).await;
             }
-            sent?;
+            send_result?;
         }
         Ok(())
     }
