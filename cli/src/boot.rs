@@ -34,26 +34,26 @@ pub(crate) fn note_reboot() {
 pub(crate) async fn enable(data_dir: &Path) -> Result<()> {
     let program = std::env::current_exe().context("finding this program")?;
     let file = unit_directory()?.join(UNIT);
-    let writing = || format!("writing {}", file.display());
-    std::fs::create_dir_all(unit_directory()?).with_context(writing)?;
-    std::fs::write(&file, unit_file_text(&program, data_dir)?).with_context(writing)?;
+    let writing_context = || format!("writing {}", file.display());
+    std::fs::create_dir_all(unit_directory()?).with_context(writing_context)?;
+    std::fs::write(&file, unit_file_text(&program, data_dir)?).with_context(writing_context)?;
     let enabled = run_program("systemctl", &["--user", "enable", UNIT]).await;
     if let Err(error) = enabled {
         bail!("{} was written, but could not be enabled: {error:#}", file.display());
     }
     // Lingering lets the user's systemd start at boot, and not only at login.
-    let when = match run_program("loginctl", &["--no-ask-password", "enable-linger"]).await {
-        _ if !Path::new("/run/systemd/system").exists() => {
-            output::aside(
-                "warning: systemd does not run this machine now; unless it does after the reboot, nothing starts",
-            );
-            "when your systemd does"
-        }
-        Ok(()) => "when the machine does",
-        Err(_) => {
-            output::aside("note: to start it before you log in, run `sudo loginctl enable-linger $USER`");
-            "when you log in"
-        }
+    let is_lingering = run_program("loginctl", &["--no-ask-password", "enable-linger"]).await.is_ok();
+    let is_systemd_running = Path::new("/run/systemd/system").exists();
+    let when = if !is_systemd_running {
+        output::aside(
+            "warning: systemd does not run this machine now; unless it does after the reboot, nothing starts",
+        );
+        "when your systemd does"
+    } else if is_lingering {
+        "when the machine does"
+    } else {
+        output::aside("note: to start it before you log in, run `sudo loginctl enable-linger $USER`");
+        "when you log in"
     };
     output::aside(&format!("The local fleet now starts {when}. To undo that: systemctl --user disable fluvial"));
     Ok(())

@@ -150,55 +150,53 @@ impl Federation {
     /// Starts the hubs in the data directory, and creates or joins missing ones until there are as many as requested.
     /// No member is started.
     pub(crate) async fn start_hubs(config: FederationConfig) -> Result<Self> {
-        let FederationConfig { data_dir, hubs: count, engines, listen, mut catalog, separate_teams, purpose, .. } =
-            config;
+        let FederationConfig {
+            data_dir,
+            hubs: requested_hubs,
+            engines,
+            listen,
+            mut catalog,
+            separate_teams,
+            purpose,
+            ..
+        } = config;
         let data_dir = std::path::absolute(&data_dir).with_context(|| format!("finding {}", data_dir.display()))?;
         // The fleet's own files hold its keys and state, so agents must not treat them as part of a dataset.
-        let hubs = (1..=MAX_HUBS).map(|number| hub_dir(&data_dir, number));
-        hubs.chain(["members", "kubeconfig", "start.lock", "up.log", "up.pid"].map(|name| data_dir.join(name)))
+        let hub_dirs = (1..=MAX_HUBS).map(|number| hub_dir(&data_dir, number));
+        hub_dirs
+            .chain(["members", "kubeconfig", "start.lock", "up.log", "up.pid"].map(|name| data_dir.join(name)))
             .for_each(|path| own_files::protect(&path));
         let lineage_server = catalog.lineage_server()?;
 
-        // Check the options against what the directory holds.
-        let existing = hub_count(&data_dir);
-        let desired = count.unwrap_or(existing.max(1));
-        ensure!((1..=MAX_HUBS).contains(&desired), "--hubs {desired}: must be 1 to {MAX_HUBS}, ideally 1 or 3");
-        ensure!(
-            desired >= existing,
-            "--hubs {desired}: {} holds {existing} hubs, all of them voters: specify at least {existing}",
-            data_dir.display()
-        );
-        ensure!(
-            !separate_teams || existing == 0 || DataDirectory::new(&hub_dir(&data_dir, 1)).record()?.separate_teams,
-            "--separate-teams: the fleet in {} was created without it: start it as before, and run `fluvial delete \
-             accessgrant open --dry-run`",
-            data_dir.display()
-        );
+        let existing_hubs = hub_count(&data_dir);
+        let desired_hubs = requested_hubs.unwrap_or(existing_hubs.max(1));
+        check_hub_options(&data_dir, existing_hubs, desired_hubs, separate_teams)?;
 
         // The first hub's port is bound here, because the address that it gets must be known before the hub starts.
-        let listen = listen.or((purpose == Purpose::DryRun && existing == 0).then_some(ANY_PORT));
+        let listen = listen.or((purpose == Purpose::DryRun && existing_hubs == 0).then_some(ANY_PORT));
         let mut listener = None;
-        let mut moved_to = None;
-        if existing == 0 {
-            let bound = port::listen(listen.unwrap_or(DEFAULT_LISTEN), config.may_move && listen.is_none()).await?;
-            init_first_hub(&data_dir, bound.local_addr()?, separate_teams)?;
-            listener = Some(bound);
+        let mut new_address = None;
+        if existing_hubs == 0 {
+            let bound_listener =
+                port::listen(listen.unwrap_or(DEFAULT_LISTEN), config.may_move && listen.is_none()).await?;
+            init_first_hub(&data_dir, bound_listener.local_addr()?, separate_teams)?;
+            listener = Some(bound_listener);
         } else {
-            let own = DataDirectory::new(&hub_dir(&data_dir, 1)).record()?.listen;
-            let wanted = listen.unwrap_or(own);
+            let recorded_address = DataDirectory::new(&hub_dir(&data_dir, 1)).record()?.listen;
+            let wanted_address = listen.unwrap_or(recorded_address);
             // Only a single hub on the loopback interface can change its port: no other hub or machine knows its
             // address.
-            let is_single_local_hub = desired == 1 && own.ip().is_loopback();
-            if config.may_move && is_single_local_hub && wanted.ip() == own.ip() {
-                let wanted = if purpose == Purpose::DryRun { ANY_PORT } else { wanted };
+            let is_single_local_hub = desired_hubs == 1 && recorded_address.ip().is_loopback();
+            if config.may_move && is_single_local_hub && wanted_address.ip() == recorded_address.ip() {
+                let wanted_address = if purpose == Purpose::DryRun { ANY_PORT } else { wanted_address };
                 let may_use_any_port = listen.is_none();
-                let bound = port::listen(wanted, may_use_any_port).await?;
-                moved_to = Some(bound.local_addr()?).filter(|address| *address != own);
-                listener = Some(bound);
+                let bound_listener = port::listen(wanted_address, may_use_any_port).await?;
+                new_address = Some(bound_listener.local_addr()?).filter(|address| *address != recorded_address);
+                listener = Some(bound_listener);
             } else {
                 ensure!(
-                    wanted == own,
-                    "--listen {wanted}: the hub in {} was created for {own}: use that address",
+                    wanted_address == recorded_address,
+                    "--listen {wanted_address}: the hub in {} was created for {recorded_address}: use that address",
                     data_dir.display()
                 );
             }
@@ -206,11 +204,11 @@ impl Federation {
 
         // Start the hubs that have a data directory.
         let mut hubs = Vec::new();
-        for number in 1..=existing.max(1) {
+        for number in 1..=existing_hubs.max(1) {
             let mut config = HubConfig::new(hub_dir(&data_dir, number));
             // Only the first hub gets the listener and the PostgreSQL address, which `take` ensures.
             config.listener = listener.take().map(Into::into);
-            config.names.public_addresses.extend(moved_to.map(|address| address.to_string()));
+            config.names.public_addresses.extend(new_address.map(|address| address.to_string()));
             config.only_answers = purpose == Purpose::DryRun;
             config.postgres_listen = catalog.postgres_listen.take();
             config.requests = catalog.request_limits();
@@ -224,7 +222,7 @@ impl Federation {
             }
         }
         // Additional hubs join through the API, so they can be added only now that the existing ones run.
-        match Self::join_missing_hubs(&data_dir, &mut hubs, desired, &catalog, purpose).await {
+        match Self::join_missing_hubs(&data_dir, &mut hubs, desired_hubs, &catalog, purpose).await {
             Ok(client) => Ok(Self {
                 data_dir,
                 hubs,
@@ -243,12 +241,12 @@ impl Federation {
         }
     }
 
-    /// Waits for the running hubs, and adds hubs until there are `desired` voters. Returns a client with the
+    /// Waits for the running hubs, and adds hubs until there are `desired_hubs` voters. Returns a client with the
     /// administrator's kubeconfig, which is first written or updated.
     async fn join_missing_hubs(
         data_dir: &Path,
         hubs: &mut Vec<RunningHub>,
-        desired: usize,
+        desired_hubs: usize,
         catalog: &CatalogOptions,
         purpose: Purpose,
     ) -> Result<Client> {
@@ -259,17 +257,17 @@ impl Federation {
             client::write_private(&kubeconfig, &run::admin_kubeconfig(&hub_dir(data_dir, 1), &url)?)?;
         }
         // A single local hub may have changed its port, so update the address in the kubeconfig and in the members.
-        if let [only] = hubs.as_slice()
-            && only.address().ip().is_loopback()
+        if let [only_hub] = hubs.as_slice()
+            && only_hub.address().ip().is_loopback()
         {
             port::repoint_kubeconfig(&kubeconfig, &url)?;
             for name in member_names(data_dir) {
-                port::repoint_member(&member_dir(data_dir, &name), only)?;
+                port::repoint_member(&member_dir(data_dir, &name), only_hub)?;
             }
         }
         admin_kubeconfig::renew_local(&hub_dir(data_dir, 1), &kubeconfig);
         let client = client::connect(Some(kubeconfig)).await?;
-        for number in hubs.len() + 1..=desired {
+        for number in hubs.len() + 1..=desired_hubs {
             let listener = TcpListener::bind((hubs_ip(hubs), 0)).await.context("finding a port for a hub")?;
             let options = JoinOptions {
                 hub_url: url.clone(),
@@ -313,14 +311,14 @@ impl Federation {
         if !data_dir.join("agent.json").exists() {
             let token =
                 create_join_token(&self.client, &json!({ "cluster": name, "ttlSeconds": TOKEN_SECONDS })).await?;
-            let join = JoinConfig {
+            let join_config = JoinConfig {
                 hub: url(&self.hubs),
                 token,
                 data_dir: data_dir.clone(),
                 cluster: Some(name.into()),
                 node: None,
             };
-            fluvial_member_agent::join(join).await.with_context(|| format!("letting member \"{name}\" join"))?;
+            fluvial_member_agent::join(join_config).await.with_context(|| format!("letting member \"{name}\" join"))?;
         }
         let config = AgentConfig {
             data_dir: data_dir.clone(),
@@ -346,10 +344,10 @@ impl Federation {
         let agent = Agent::start(config).await.with_context(|| format!("starting member \"{name}\""))?;
         let mut state = agent.state();
         let has_outcome = |state: &UplinkState| !matches!(state, UplinkState::Connecting);
-        let reached = tokio::time::timeout(MEMBER_READY, state.wait_for(has_outcome)).await;
+        let first_outcome = tokio::time::timeout(MEMBER_READY, state.wait_for(has_outcome)).await;
         // Copy the state, because the reference holds a lock on the channel and must not be kept across an await.
-        let reached = reached.map(|state| state.map(|state| state.clone()));
-        match reached {
+        let first_outcome = first_outcome.map(|state| state.map(|state| state.clone()));
+        match first_outcome {
             Ok(Ok(UplinkState::Connected { .. })) => {
                 self.members.insert(name.to_owned(), agent);
                 self.until_ready(name).await?;
@@ -454,6 +452,24 @@ pub(crate) fn has_members(data_dir: &Path) -> bool {
 /// How many hubs the folder holds; they are numbered without gaps.
 fn hub_count(data_dir: &Path) -> usize {
     (1..=MAX_HUBS).take_while(|number| run::is_hub(&hub_dir(data_dir, *number))).count()
+}
+
+/// Checks `--hubs` and `--separate-teams` against the fleet that `data_dir` holds already.
+fn check_hub_options(data_dir: &Path, existing_hubs: usize, desired_hubs: usize, separate_teams: bool) -> Result<()> {
+    ensure!((1..=MAX_HUBS).contains(&desired_hubs), "--hubs {desired_hubs}: must be 1 to {MAX_HUBS}, ideally 1 or 3");
+    ensure!(
+        desired_hubs >= existing_hubs,
+        "--hubs {desired_hubs}: {} holds {existing_hubs} hubs, all of them voters: specify at least \
+         {existing_hubs}",
+        data_dir.display()
+    );
+    ensure!(
+        !separate_teams || existing_hubs == 0 || DataDirectory::new(&hub_dir(data_dir, 1)).record()?.separate_teams,
+        "--separate-teams: the fleet in {} was created without it: start it as before, and run `fluvial delete \
+         accessgrant open --dry-run`",
+        data_dir.display()
+    );
+    Ok(())
 }
 
 /// The members that the folder holds, sorted; none if there is no such folder.

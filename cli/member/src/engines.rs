@@ -54,9 +54,10 @@ fn resolve_engine_argument(text: &str) -> Result<Vec<(String, Installation)>> {
 
 /// The absolute path of an engine's program or directory. A name without a slash is searched in `$PATH`.
 fn locate(program: &str, engine: &str) -> Result<String> {
-    let path = if program.contains('/') { ".".into() } else { std::env::var_os("PATH").unwrap_or_default() };
-    let found = std::env::split_paths(&path).map(|directory| directory.join(program)).find(|found| found.exists());
-    let found =
-        found.with_context(|| format!("{program} was not found: install it, or write --engine {engine}=PATH"))?;
-    Ok(std::path::absolute(found)?.display().to_string())
+    let search_path = if program.contains('/') { ".".into() } else { std::env::var_os("PATH").unwrap_or_default() };
+    let existing_file =
+        std::env::split_paths(&search_path).map(|directory| directory.join(program)).find(|file| file.exists());
+    let program_path = existing_file
+        .with_context(|| format!("{program} was not found: install it, or write --engine {engine}=PATH"))?;
+    Ok(std::path::absolute(program_path)?.display().to_string())
 }

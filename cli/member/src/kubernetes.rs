@@ -79,13 +79,13 @@ impl Options {
     /// If a Kubernetes-only option is given for a host, or the webhook has no usable address.
     pub(super) fn platform(self) -> Result<Option<Platform>> {
         if self.platform == Kind::Host {
-            for (given, option) in [
+            for (is_given, option) in [
                 (self.cluster_kubeconfig.is_some(), "--cluster-kubeconfig"),
                 (self.webhook.is_some(), "--webhook"),
                 (self.installed, "--installed"),
                 (self.adopt, "--adopt"),
             ] {
-                if given {
+                if is_given {
                     bail!("{option} requires --platform kubernetes");
                 }
             }
@@ -101,9 +101,9 @@ impl Options {
                  call"
             );
         }
-        let way = self.webhook_address.map(webhook::WebhookEndpoint::Address);
+        let endpoint = self.webhook_address.map(webhook::WebhookEndpoint::Address);
         let profile = self.webhook_profile;
-        let webhook = self.webhook.map(|listen| webhook::Config { listen, way, profile });
+        let webhook = self.webhook.map(|listen| webhook::Config { listen, way: endpoint, profile });
         let api_server = self.cluster_kubeconfig.map_or(ApiServer::InCluster, ApiServer::Kubeconfig);
         // With --adopt, Fluid keeps serving the Datasets. Otherwise this agent serves them.
         let service = if self.adopt { Service::Fluids } else { Service::Ours };

@@ -196,12 +196,15 @@ async fn dispatch(kubeconfig: Option<PathBuf>, command: Command, build_sbom: ima
         Command::Join { manifest, data_dir, timeout, .. } => {
             let manifest::Options { hub, token, cluster, .. } = manifest;
             let data_dir = data_dir.context("--data-dir DIR is required: the directory for the agent's files")?;
-            let shown = data_dir.display().to_string();
+            let data_dir_text = data_dir.display().to_string();
             let token = SecretString::from(token);
             let config = JoinConfig { hub, token, data_dir, cluster, node: None };
             let registration = Registration { timeout: Some(timeout), ..Registration::default() };
-            let joined = register(config, registration, |reason| eprintln!("waiting: {reason}")).await?;
-            eprintln!("cluster \"{}\" has joined; start it: fluvial member run --data-dir {shown}", joined.cluster);
+            let membership = register(config, registration, |reason| eprintln!("waiting: {reason}")).await?;
+            eprintln!(
+                "cluster \"{}\" has joined; start it: fluvial member run --data-dir {data_dir_text}",
+                membership.cluster
+            );
             Ok(())
         }
         Command::Manifest(options) => output::print(&options.render()?),
@@ -281,7 +284,7 @@ pub(super) async fn serve(config: AgentConfig) -> Result<()> {
     let agent = Agent::start(config).await?;
     let mut state = agent.state();
     let cluster = agent.cluster().to_owned();
-    let ended = loop {
+    let outcome = loop {
         match &*state.borrow_and_update() {
             UplinkState::Connecting | UplinkState::Stopped => {}
             UplinkState::Connected { hub } => tracing::info!("cluster \"{cluster}\" is connected to hub {hub}"),
@@ -300,7 +303,7 @@ pub(super) async fn serve(config: AgentConfig) -> Result<()> {
         }
     };
     agent.shutdown().await;
-    ended
+    outcome
 }
 
 #[cfg(test)]

@@ -38,20 +38,20 @@ pub struct Arguments {
 /// If a kubeconfig is missing, or the management cluster's cannot be used.
 pub async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Result<()> {
     let Arguments { cluster_kubeconfig, dispatcher, profiles, interval } = arguments;
-    let hub = client::kubeconfig(kubeconfig)?;
+    let hub_kubeconfig = client::kubeconfig(kubeconfig)?;
     let config = match cluster_kubeconfig {
         Some(path) => {
-            let shown = || format!("reading {}", path.display());
-            let file = fluvial_kube::read_kubeconfig(&path).with_context(shown)?;
-            fluvial_kube::config(&file).with_context(shown)?
+            let reading_context = || format!("reading {}", path.display());
+            let file = fluvial_kube::read_kubeconfig(&path).with_context(reading_context)?;
+            fluvial_kube::config(&file).with_context(reading_context)?
         }
         None => Config::incluster().context("outside a pod, name the management cluster with --cluster-kubeconfig")?,
     };
-    let cluster = fluvial_kube::client(config).context("creating a client for the management cluster")?;
+    let management_client = fluvial_kube::client(config).context("creating a client for the management cluster")?;
     let stopped = signals::shutdown_signal()?;
     let tasks = futures::future::join(
-        dispatcher::run(&dispatcher, &hub, &cluster, interval).boxed_local(),
-        profiles::run(&profiles, &hub, &cluster, interval).boxed_local(),
+        dispatcher::run(&dispatcher, &hub_kubeconfig, &management_client, interval).boxed_local(),
+        profiles::run(&profiles, &hub_kubeconfig, &management_client, interval).boxed_local(),
     );
     tokio::select! {
         () = stopped => {}

@@ -165,7 +165,7 @@ pub enum Command {
 /// Prints the nodes of one cluster, or of all, with the usage of their caches.
 async fn list(kubeconfig: Option<PathBuf>, cluster: Option<String>, form: output::Form) -> Result<()> {
     let client = client::connect(kubeconfig).await?;
-    let found = match cluster {
+    let cluster_objects = match cluster {
         Some(name) => {
             // If the cluster does not exist, this fails with an error that lists those that do.
             objects::require::<Cluster>(&client, "", &name).await?;
@@ -175,7 +175,7 @@ async fn list(kubeconfig: Option<PathBuf>, cluster: Option<String>, form: output
     };
     let mut items = Vec::new();
     let mut rows = Vec::new();
-    for object in found.as_array().into_iter().flatten() {
+    for object in cluster_objects.as_array().into_iter().flatten() {
         let cluster: Cluster = objects::decode(object)?;
         let name = cluster.metadata.name.as_str();
         let state = object["status"]["state"].as_str().unwrap_or(cluster.state().as_str());
@@ -233,20 +233,20 @@ async fn run_sidecar(pod: PodConfig, folder: &Path, fs_group: Option<u32>, confi
         return Ok(());
     }
     let agent = Agent::start(config).await?;
-    let staged = pod.data_dir.join("staged");
+    let staging_dir = pod.data_dir.join("staged");
     // Mount the dataset at `folder`, and keep it there until the stop signal. This future ends only on failure.
-    let show = async {
-        agent.show(&staged, folder, fs_group).await?;
+    let keep_mounted = async {
+        agent.show(&staging_dir, folder, fs_group).await?;
         std::future::pending().await
     };
-    let shown = tokio::select! {
-        failed = show => failed,
+    let mount_result = tokio::select! {
+        failed = keep_mounted => failed,
         () = &mut stop => Ok(()),
     };
     // Unmount and shut down in any case. An error from mounting takes precedence over one from unmounting.
-    let hidden = agent.hide(folder).await;
+    let unmount_result = agent.hide(folder).await;
     agent.shutdown().await;
-    Ok(shown.and(hidden)?)
+    Ok(mount_result.and(unmount_result)?)
 }
 
 /// Runs the init container: downloads the dataset, and prints how many files arrived and how they were verified.
@@ -288,13 +288,14 @@ pub fn run(kubeconfig: Option<PathBuf>, command: Command) -> LocalBoxFuture<'sta
 async fn dispatch(kubeconfig: Option<PathBuf>, command: Command) -> Result<()> {
     match command {
         Command::Join { hub, token, data_dir, node_name, cluster } => {
-            let shown = data_dir.display().to_string();
+            let data_dir_text = data_dir.display().to_string();
             let token = SecretString::from(token);
             let node = Some(node_name.clone());
-            let joined = fluvial_member_agent::join(JoinConfig { hub, token, data_dir, cluster, node }).await?;
+            let membership = fluvial_member_agent::join(JoinConfig { hub, token, data_dir, cluster, node }).await?;
             eprintln!(
-                "node \"{node_name}\" of cluster \"{}\" has joined; start it: fluvial node run --data-dir {shown}",
-                joined.cluster
+                "node \"{node_name}\" of cluster \"{}\" has joined; start it: \
+                 fluvial node run --data-dir {data_dir_text}",
+                membership.cluster
             );
             Ok(())
         }
@@ -333,8 +334,8 @@ async fn dispatch(kubeconfig: Option<PathBuf>, command: Command) -> Result<()> {
         Command::Sidecar { claim, show, pod_identity: given, data_dir, tiers, memory, fs_group } => {
             let pod = PodConfig { given, data_dir: data_dir.clone(), joins: Joins::Reader { claim } };
             // A sidecar's mounts serve only its own pod, so they end with the agent.
-            let mounts = AgentConfig { mounts_end: true, pod: Some(pod.clone()), ..AgentConfig::default() };
-            run_sidecar(pod, &show, fs_group, AgentConfig { data_dir, tiers, memory, ..mounts }).await
+            let sidecar_config = AgentConfig { mounts_end: true, pod: Some(pod.clone()), ..AgentConfig::default() };
+            run_sidecar(pod, &show, fs_group, AgentConfig { data_dir, tiers, memory, ..sidecar_config }).await
         }
         Command::Download { claim, into, paths, pod_identity: given, data_dir } => {
             run_download(PodConfig { given, data_dir, joins: Joins::Reader { claim } }, &into, &paths).await
@@ -351,8 +352,8 @@ async fn dispatch(kubeconfig: Option<PathBuf>, command: Command) -> Result<()> {
             let advertise = Some(advertise);
             let claims = Some(Claims { folder, given: give.into_iter().collect(), is_writable: writable });
             // An exporter only serves its claims to other agents, so it needs no cache.
-            let exporter = AgentConfig { claims, pod: Some(pod), without_cache: true, ..AgentConfig::default() };
-            serve(AgentConfig { data_dir, listen, advertise, ..exporter }).await
+            let exporter_config = AgentConfig { claims, pod: Some(pod), without_cache: true, ..AgentConfig::default() };
+            serve(AgentConfig { data_dir, listen, advertise, ..exporter_config }).await
         }
         Command::Shows { folder } => match mounted_at(&folder)? {
             Some(line) if line.fs_type == FS_TYPE => Ok(()),

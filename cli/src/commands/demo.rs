@@ -36,15 +36,15 @@ pub(crate) struct Arguments {
 /// Runs the demo until it ends or is interrupted, and removes its temporary folder. With `--keep`, builds the sample
 /// fleet instead.
 pub(crate) async fn run(arguments: Arguments) -> Result<()> {
-    let named = arguments.source.as_deref().map(named_source).transpose()?;
-    let OutputDirectory { path: data_dir, temporary } = output_directory(arguments.data_dir)?;
+    let explicit_source = arguments.source.as_deref().map(named_source).transpose()?;
+    let OutputDirectory { path: data_dir, temporary: temporary_dir } = output_directory(arguments.data_dir)?;
     if arguments.keep {
         sample_fleet(&data_dir).await?;
         // The fleet outlives this command, so its temporary folder must not be removed.
-        std::mem::forget(temporary);
+        std::mem::forget(temporary_dir);
         return Ok(());
     }
-    let source = match named.or_else(cargo_packages) {
+    let source = match explicit_source.or_else(cargo_packages) {
         Some(source) => source,
         None => create_sample_files(&data_dir.join("source"))?,
     };
@@ -53,8 +53,8 @@ pub(crate) async fn run(arguments: Arguments) -> Result<()> {
         outcome = Box::pin(perform(&source, &data_dir)) => outcome,
         () = stop => Err(anyhow!("stopped before completion")),
     };
-    if let Some(temporary) = temporary {
-        temporary.close().with_context(|| format!("removing {}", data_dir.display()))?;
+    if let Some(temporary_dir) = temporary_dir {
+        temporary_dir.close().with_context(|| format!("removing {}", data_dir.display()))?;
     }
     outcome
 }

@@ -52,7 +52,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
     };
     let mut caches = objects::list::<CacheLocation>(&client, namespace).await?;
     caches.retain(|cache| cache.spec.dataset == name);
-    let all = ranking::rank(&Inputs {
+    let ranked_clusters = ranking::rank(&Inputs {
         dataset: &dataset,
         version: None,
         grants: &Grants::default(),
@@ -63,11 +63,14 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
         caches: &caches,
     });
     if arguments.output != output::Form::Table {
-        return output::value(&serde_json::to_value(&all).context("writing the clusters")?, arguments.output);
+        return output::value(
+            &serde_json::to_value(&ranked_clusters).context("writing the clusters")?,
+            arguments.output,
+        );
     }
     let headings = ["CLUSTER", "FITS", "CACHED", "MISSING", "SECONDS", "COST", "ROOM", "WHY"].map(str::to_owned);
     let right_aligned_columns = [2, 3, 4, 5, 6];
-    output::print(&output::table(&headings, all.iter().map(line).collect(), &right_aligned_columns))
+    output::print(&output::table(&headings, ranked_clusters.iter().map(line).collect(), &right_aligned_columns))
 }
 
 /// A candidate cluster's row in the table.

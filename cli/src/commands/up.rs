@@ -80,31 +80,40 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
         return boot::enable(&data_dir).await;
     }
     let Arguments {
-        data_dir, hubs, mut members, listen, catalog, background: parent, purpose, engines, metrics, ..
+        data_dir,
+        hubs,
+        mut members,
+        listen,
+        catalog,
+        background: parent_pid,
+        purpose,
+        engines,
+        metrics,
+        ..
     } = arguments;
     let engines = engines.config()?;
     // The default fleet is the one in the home directory, or any fleet that another command has started for itself.
-    let is_default = data_dir.is_none() || purpose != Purpose::Fleet;
+    let is_default_fleet = data_dir.is_none() || purpose != Purpose::Fleet;
     let is_temporary = purpose == Purpose::DryRun;
     let data_dir = data_dir.map_or_else(|| in_home(DEFAULT_DATA_DIR), Ok)?;
     let mut start_lock = None;
     // With --detach this function runs twice: the first process starts a second one with the same arguments, and that
-    // one, which has a `parent`, runs the fleet.
-    if parent.is_some() {
+    // one, which has a `parent_pid`, runs the fleet.
+    if parent_pid.is_some() {
         nix::unistd::setsid().context("detaching from the terminal")?;
     } else if arguments.detach {
         let mut command = background::this_program()?;
         command.args(std::env::args_os().skip(1));
         let fleet = background::start(&data_dir, &StartLock::take(&data_dir).await?, command).await?;
         return announce(&fleet.ready, kubeconfig, "fluvial down");
-    } else if is_default {
+    } else if is_default_fleet {
         start_lock = Some(StartLock::take(&data_dir).await?);
     }
-    if is_default && !local::has_members(&data_dir) {
+    if is_default_fleet && !local::has_members(&data_dir) {
         members.get_or_insert_with(|| vec!["local".to_owned()]);
     }
     // A script that runs a fleet in the foreground, in its own data directory, gets no notes and no default kubeconfig.
-    let is_for_user = !is_temporary && (is_default || parent.is_some() || std::io::stdout().is_terminal());
+    let is_for_user = !is_temporary && (is_default_fleet || parent_pid.is_some() || std::io::stdout().is_terminal());
 
     // Start the hubs and members.
     let mut stop = std::pin::pin!(shutdown_signal()?);
@@ -118,14 +127,14 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
         metrics: metrics.config(),
         separate_teams: arguments.separate_teams,
         purpose,
-        may_move: is_default,
+        may_move: is_default_fleet,
         lists_work: is_for_user,
     };
     let federation = tokio::select! {
         started = Box::pin(Federation::start(config)) => started?,
         () = &mut stop => return Ok(()),
         // The command that started this process has ended before the fleet was ready, so give up the start.
-        () = background::orphaned(parent) => return Ok(()),
+        () = background::orphaned(parent_pid) => return Ok(()),
     };
 
     // Make the fleet known to other commands: by the default kubeconfig, the PID file and the announcement.
@@ -136,11 +145,11 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
         std::mem::forget(lock.with_context(|| format!("writing {}", data_dir.join(PID_FILE).display()))?);
         // From here on the PID file shows that the fleet runs, so other commands need not wait any longer.
         drop(start_lock);
-        if parent.is_some() {
+        if parent_pid.is_some() {
             StartLock::release_inherited()?;
         }
     }
-    let ready = json!({
+    let announcement = json!({
         "address": federation.url(),
         "kubeconfig": federation.kubeconfig(),
         "pid": std::process::id(),
@@ -148,13 +157,13 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
         "members": federation.members(),
         "notes": federation.notes(),
     });
-    announce(&ready, kubeconfig, "Ctrl-C")?;
+    announce(&announcement, kubeconfig, "Ctrl-C")?;
 
     // Run until a signal arrives or a hub fails.
     let failure = tokio::select! {
         () = stop => None,
         // A dry run's fleet ends with the command that started it; any other fleet outlives that command.
-        () = background::orphaned(parent), if is_temporary => None,
+        () = background::orphaned(parent_pid), if is_temporary => None,
         failure = federation.failed() => Some(failure),
         never = Box::pin(federation.keep_kubeconfig()) => match never {},
     };

@@ -38,8 +38,8 @@ impl StoredWork {
         for info in OPERATIONS {
             operations.extend(list(client, info).await?.into_iter().filter(is_unfinished));
         }
-        let mut found = Self::default();
-        let mut resumed = Vec::new();
+        let mut work = Self::default();
+        let mut resume_notes = Vec::new();
         // List only top-level operations. The runs of a schedule, the steps of a flow and the syncs of a rule are
         // stopped through their owner.
         let is_top_level = |operation: &&Value| {
@@ -48,38 +48,41 @@ impl StoredWork {
         for operation in operations.iter().filter(is_top_level) {
             let namespace = text(operation, "/metadata/namespace");
             let name = text(operation, "/metadata/name");
-            let what = describe(operation);
+            let description = describe(operation);
             let is_cancelled = operation["spec"]["cancel"] == true;
-            if is_cancelled || cancels_abandoned && is_abandoned(operation) {
-                let uid = text(operation, "/metadata/uid");
-                let parts = operations.iter().filter(|part| owner_uid(part) == uid);
-                found
-                    .cancelled_uids
-                    .extend(parts.chain([operation]).map(|part| text(part, "/metadata/uid").to_owned()));
-            } else {
-                resumed.push(format!("resuming {what}; `fluvial op cancel {name} -n {namespace}` stops it"));
+            let must_stop = is_cancelled || (cancels_abandoned && is_abandoned(operation));
+            if !must_stop {
+                resume_notes
+                    .push(format!("resuming {description}; `fluvial op cancel {name} -n {namespace}` stops it"));
                 continue;
             }
+            let uid = text(operation, "/metadata/uid");
+            let parts = operations.iter().filter(|part| owner_uid(part) == uid);
+            work.cancelled_uids.extend(parts.chain([operation]).map(|part| text(part, "/metadata/uid").to_owned()));
             // This sync is abandoned, but nobody has cancelled it yet.
             if !is_cancelled {
                 let path = objects::path(&DataMigrate::INFO, namespace, Some(name));
                 let patch = json!({ "spec": { "cancel": true } });
                 client::write(client, Method::PATCH, &path, Some((client::MERGE_PATCH, &patch))).await?;
-                found.notes.push(format!("cancelled {what}; its command continues the copy when it is run again"));
-                found.cancelled.push((namespace.to_owned(), name.to_owned()));
+                work.notes
+                    .push(format!("cancelled {description}; its command continues the copy when it is run again"));
+                work.cancelled.push((namespace.to_owned(), name.to_owned()));
             }
         }
         for rule in list(client, &CopyRule::INFO).await? {
             let namespace = text(&rule, "/metadata/namespace");
             let name = text(&rule, "/metadata/name");
-            resumed.push(format!("resuming the rule {name}; `fluvial delete copyrule {name} -n {namespace}` stops it"));
+            resume_notes
+                .push(format!("resuming the rule {name}; `fluvial delete copyrule {name} -n {namespace}` stops it"));
         }
-        if resumed.len() > MAX_LINES {
-            let more = resumed.split_off(MAX_LINES).len();
-            resumed.push(format!("resuming {more} more: see `fluvial op list -A` and `fluvial get copyrules -A`"));
+        if resume_notes.len() > MAX_LINES {
+            let omitted_count = resume_notes.split_off(MAX_LINES).len();
+            resume_notes.push(format!(
+                "resuming {omitted_count} more: see `fluvial op list -A` and `fluvial get copyrules -A`"
+            ));
         }
-        found.notes.extend(resumed);
-        Ok(found)
+        work.notes.extend(resume_notes);
+        Ok(work)
     }
 
     /// Gives the cancelled syncs time to end, so that the next sync finds their targets free.
@@ -133,11 +136,14 @@ fn is_abandoned(operation: &Value) -> bool {
 
 /// Names an operation for the user, as in `the unfinished sync NAME to URI`.
 fn describe(operation: &Value) -> String {
-    let kind = match text(operation, "/spec/mode") {
-        _ if recurs(operation) => "schedule",
-        _ if operation["spec"]["follow"].is_object() => "follower",
-        "sync" => "unfinished sync",
-        _ => "unfinished operation",
+    let kind = if recurs(operation) {
+        "schedule"
+    } else if operation["spec"]["follow"].is_object() {
+        "follower"
+    } else if text(operation, "/spec/mode") == "sync" {
+        "unfinished sync"
+    } else {
+        "unfinished operation"
     };
     let name = text(operation, "/metadata/name");
     match text(operation, "/status/plan/toUri") {

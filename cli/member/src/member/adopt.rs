@@ -85,19 +85,22 @@ impl Options {
         // Print the plan. An object in use always blocks it, and an unserved one does unless --allow-unserved was
         // given.
         let steps = plan::plan(&inventory);
-        let blocks = |step: &&Step<'_>| {
+        let is_blocking = |step: &&Step<'_>| {
             step.obstacle.is_some_and(|obstacle| obstacle == Obstacle::InUse || !self.allow_unserved)
         };
         for step in &steps {
-            let verdict = match () {
-                () if blocks(&step) => "BLOCKS",
-                () if step.actions.contains(&Action::Delete) => "delete",
-                () if step.actions.is_empty() => "keep",
-                () => "change",
+            let verdict = if is_blocking(&step) {
+                "BLOCKS"
+            } else if step.actions.contains(&Action::Delete) {
+                "delete"
+            } else if step.actions.is_empty() {
+                "keep"
+            } else {
+                "change"
             };
             output::print(&output::plain(&format!("{verdict:6}  {}: {}", title(step), step.notes.join("; "))))?;
         }
-        let blockers: Vec<_> = steps.iter().filter(blocks).collect();
+        let blockers: Vec<_> = steps.iter().filter(is_blocking).collect();
         if !blockers.is_empty() {
             let is_unserved = blockers.iter().any(|step| step.obstacle == Some(Obstacle::Unserved));
             let hint =
@@ -107,15 +110,15 @@ impl Options {
         }
 
         // Carry out the steps that change something.
-        let changed: Vec<_> = steps.iter().filter(|step| !step.actions.is_empty()).collect();
-        let count = output::count(changed.len() as u64, "object", "objects");
-        if changed.is_empty() {
+        let changing_steps: Vec<_> = steps.iter().filter(|step| !step.actions.is_empty()).collect();
+        let count = output::count(changing_steps.len() as u64, "object", "objects");
+        if changing_steps.is_empty() {
             return output::print("nothing of Fluid is left to take over");
         }
         if self.check {
             return output::print(&format!("`fluvial member adopt` would change or delete {count}"));
         }
-        for step in changed {
+        for step in changing_steps {
             for action in &step.actions {
                 let applied = apply_action(&client, &resources[step.kind], step, action).await;
                 applied.with_context(|| format!("changing {}; it is safe to run this command again", title(step)))?;
@@ -144,12 +147,16 @@ async fn apply_action(client: &Client, resource: &ApiResource, step: &Step<'_>, 
     }
 }
 
-/// Makes one attempt at an action. Does nothing if the object has been replaced since it was `planned`.
-async fn apply_action_once(api: &Api<DynamicObject>, planned: &DynamicObject, action: &Action) -> kube::Result<()> {
-    let name = planned.name_any();
+/// Makes one attempt at an action. Does nothing if the object has been replaced since the plan saw `planned_object`.
+async fn apply_action_once(
+    api: &Api<DynamicObject>,
+    planned_object: &DynamicObject,
+    action: &Action,
+) -> kube::Result<()> {
+    let name = planned_object.name_any();
     let params = PatchParams::default();
-    let current = api.get(&name).await?;
-    if current.uid() != planned.uid() {
+    let live_object = api.get(&name).await?;
+    if live_object.uid() != planned_object.uid() {
         return Ok(());
     }
     match action {
@@ -160,9 +167,9 @@ async fn apply_action_once(api: &Api<DynamicObject>, planned: &DynamicObject, ac
         Action::ClearStatus => {
             api.patch_status(&name, &params, &Patch::Merge(json!({ "status": null }))).await.map(drop)
         }
-        Action::Release => fluvial_operator::controllers::fluid::release(api, &current).await,
+        Action::Release => fluvial_operator::controllers::fluid::release(api, &live_object).await,
         Action::Delete => {
-            let same_uid = Preconditions { uid: current.uid(), resource_version: None };
+            let same_uid = Preconditions { uid: live_object.uid(), resource_version: None };
             // The API server returns the object only if finalizers delay its deletion.
             let Some(terminating) =
                 api.delete(&name, &DeleteParams::background().preconditions(same_uid)).await?.left()
@@ -171,10 +178,12 @@ async fn apply_action_once(api: &Api<DynamicObject>, planned: &DynamicObject, ac
             };
             // The plan has checked that no running pod uses the claim. Remove its finalizer, so that finished pods, and
             // their logs, need not be deleted.
-            let kept: Vec<_> = terminating.finalizers().iter().filter(|name| *name != CLAIM_PROTECTION).collect();
-            if kept.len() < terminating.finalizers().len() {
-                let patch =
-                    json!({ "metadata": { "resourceVersion": terminating.resource_version(), "finalizers": kept } });
+            let kept_finalizers: Vec<_> =
+                terminating.finalizers().iter().filter(|name| *name != CLAIM_PROTECTION).collect();
+            if kept_finalizers.len() < terminating.finalizers().len() {
+                let patch = json!({
+                    "metadata": { "resourceVersion": terminating.resource_version(), "finalizers": kept_finalizers },
+                });
                 api.patch(&name, &params, &Patch::Merge(patch)).await?;
             }
             Ok(())

@@ -65,24 +65,24 @@ pub(super) async fn list(
     is_whole: bool,
     keep: impl Fn(&DynamicObject) -> bool,
 ) -> kube::Result<Vec<DynamicObject>> {
-    let mut kept = Vec::new();
+    let mut accepted_objects = Vec::new();
     let mut params = ListParams::default().limit(PAGE_SIZE);
     loop {
         let page = if is_whole {
             api.list(&params).await.map(|page| (page.items, page.metadata))
         } else {
-            let widen = |metadata| DynamicObject { types: None, metadata, data: serde_json::Value::Null };
+            let to_object = |metadata| DynamicObject { types: None, metadata, data: serde_json::Value::Null };
             let page = api.list_metadata(&params).await;
-            page.map(|page| (page.items.into_iter().map(|item| widen(item.metadata)).collect(), page.metadata))
+            page.map(|page| (page.items.into_iter().map(|item| to_object(item.metadata)).collect(), page.metadata))
         };
         let (items, metadata) = match page {
-            Err(kube::Error::Api(status)) if status.code == 404 => return Ok(kept),
+            Err(kube::Error::Api(status)) if status.code == 404 => return Ok(accepted_objects),
             page => page?,
         };
-        kept.extend(items.into_iter().filter(&keep));
+        accepted_objects.extend(items.into_iter().filter(&keep));
         params.continue_token = metadata.continue_.filter(|token| !token.is_empty());
         if params.continue_token.is_none() {
-            return Ok(kept);
+            return Ok(accepted_objects);
         }
     }
 }

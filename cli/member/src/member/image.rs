@@ -67,29 +67,33 @@ fn full_name(name: &str) -> Result<String> {
 /// and the SBOM.
 fn layer(program: &Path, build_sbom: BuildSbom) -> Result<Vec<u8>> {
     let read = |file: &Path| std::fs::read(file).with_context(|| format!("reading {}", file.display()));
-    let found = libraries(program)?.into_iter();
-    let libraries = found.map(|file| Ok((file.trim_start_matches('/').to_owned(), read(Path::new(&file))?)));
+    let library_paths = libraries(program)?.into_iter();
+    let libraries = library_paths.map(|file| Ok((file.trim_start_matches('/').to_owned(), read(Path::new(&file))?)));
     let libraries: Vec<(String, Vec<u8>)> = libraries.collect::<Result<_>>()?;
-    let trusted = rustls_native_certs::load_native_certs();
-    if trusted.certs.is_empty() {
+    let native_certificates = rustls_native_certs::load_native_certs();
+    if native_certificates.certs.is_empty() {
         bail!(
             "this machine has no trusted certificate authority, so no store could be reached: install \
              ca-certificates"
         );
     }
-    let authorities: Vec<_> = trusted.certs.iter().map(|one| pem::Pem::new("CERTIFICATE", one.as_ref())).collect();
+    let authorities: Vec<_> = native_certificates
+        .certs
+        .iter()
+        .map(|certificate| pem::Pem::new("CERTIFICATE", certificate.as_ref()))
+        .collect();
 
     let mut layer = tar::Builder::new(Vec::new());
-    let mut add = |at: &str, mode: u32, content: &[u8]| {
-        let added = layer.append_data(&mut header(content.len() as u64, mode), at, content);
-        added.with_context(|| format!("packing {at}"))
+    let mut add_file = |path: &str, mode: u32, content: &[u8]| {
+        let added = layer.append_data(&mut header(content.len() as u64, mode), path, content);
+        added.with_context(|| format!("packing {path}"))
     };
-    add(PROGRAM, 0o755, &read(program)?)?;
-    for (at, content) in &libraries {
-        add(at, 0o755, content)?;
+    add_file(PROGRAM, 0o755, &read(program)?)?;
+    for (path, content) in &libraries {
+        add_file(path, 0o755, content)?;
     }
-    add(AUTHORITIES, 0o644, pem::encode_many(&authorities).as_bytes())?;
-    add(SBOM, 0o644, &build_sbom(&libraries))?;
+    add_file(AUTHORITIES, 0o644, pem::encode_many(&authorities).as_bytes())?;
+    add_file(SBOM, 0o644, &build_sbom(&libraries))?;
     layer.into_inner().context("packing the image")
 }
 
@@ -122,16 +126,17 @@ fn header(size: u64, mode: u32) -> tar::Header {
 /// Writes an OCI archive to `file`, with one image that is called `name` and consists of `layer`.
 fn archive(name: &str, layer: &[u8], file: impl Write) -> Result<()> {
     let mut archive = tar::Builder::new(file);
-    let mut add =
-        |at: &str, content: &[u8]| archive.append_data(&mut header(content.len() as u64, 0o644), at, content).map(drop);
+    let mut add_file = |path: &str, content: &[u8]| {
+        archive.append_data(&mut header(content.len() as u64, 0o644), path, content).map(drop)
+    };
     // Returns a blob's path in the archive and its descriptor.
     let describe_blob = |kind: &str, content: &[u8]| {
         let digest = hex::encode(Sha256::digest(content));
-        let described = json!({
+        let descriptor = json!({
             "mediaType": format!("application/vnd.oci.image.{kind}"), "digest": format!("sha256:{digest}"),
             "size": content.len(),
         });
-        (format!("blobs/sha256/{digest}"), described)
+        (format!("blobs/sha256/{digest}"), descriptor)
     };
 
     // The index refers to the manifest by its digest, and the manifest to the configuration and the layer.
@@ -154,21 +159,22 @@ fn archive(name: &str, layer: &[u8], file: impl Write) -> Result<()> {
         "config": config_descriptor, "layers": [layer_descriptor],
     });
     let manifest = manifest.to_string().into_bytes();
-    let (manifest_path, mut image) = describe_blob("manifest.v1+json", &manifest);
+    let (manifest_path, mut manifest_descriptor) = describe_blob("manifest.v1+json", &manifest);
     let version = name.rsplit(':').next();
-    image["annotations"] = json!({ "io.containerd.image.name": name, "org.opencontainers.image.ref.name": version });
+    manifest_descriptor["annotations"] =
+        json!({ "io.containerd.image.name": name, "org.opencontainers.image.ref.name": version });
     let index = json!({
-        "schemaVersion": 2, "mediaType": "application/vnd.oci.image.index.v1+json", "manifests": [image],
+        "schemaVersion": 2, "mediaType": "application/vnd.oci.image.index.v1+json", "manifests": [manifest_descriptor],
     });
     // The legacy manifest, for Docker versions without OCI support.
-    let docker = json!([{ "Config": config_path, "RepoTags": [name], "Layers": [layer_path] }]);
-    let text = |value: Value| value.to_string().into_bytes();
-    add("oci-layout", &text(json!({ "imageLayoutVersion": "1.0.0" })))?;
-    add("index.json", &text(index))?;
-    add("manifest.json", &text(docker))?;
-    add(&manifest_path, &manifest)?;
-    add(&config_path, &config)?;
-    add(&layer_path, layer)?;
+    let docker_manifest = json!([{ "Config": config_path, "RepoTags": [name], "Layers": [layer_path] }]);
+    let to_bytes = |value: Value| value.to_string().into_bytes();
+    add_file("oci-layout", &to_bytes(json!({ "imageLayoutVersion": "1.0.0" })))?;
+    add_file("index.json", &to_bytes(index))?;
+    add_file("manifest.json", &to_bytes(docker_manifest))?;
+    add_file(&manifest_path, &manifest)?;
+    add_file(&config_path, &config)?;
+    add_file(&layer_path, layer)?;
     archive.into_inner()?.flush()?;
     Ok(())
 }

@@ -32,8 +32,10 @@ pub(super) async fn join(kubeconfig: Option<PathBuf>, options: Options, timeout:
     let change = Change { question: "Install Fluvial into", refusal: "nothing was installed into" };
     let client = cluster::client(kubeconfig, Some(change))?;
     let secrets = Api::<Secret>::namespaced(client.clone(), &options.namespace);
-    if let Some(known) = joined_cluster_name(&secrets).await? {
-        bail!("this cluster is already a member, as \"{known}\": run `fluvial cluster remove {known}` first");
+    if let Some(member_name) = joined_cluster_name(&secrets).await? {
+        bail!(
+            "this cluster is already a member, as \"{member_name}\": run `fluvial cluster remove {member_name}` first"
+        );
     }
     if !options.adopt
         && let Some(namespace) = fluid_namespace(&client).await?
@@ -93,34 +95,39 @@ async fn joined_cluster_name(secrets: &Api<Secret>) -> Result<Option<String>> {
 /// Why the agent has not joined yet, from its pod's status.
 async fn reason_not_joined(client: &Client, namespace: &str) -> Result<String> {
     let pods_api = Api::<Pod>::namespaced(client.clone(), namespace);
-    let ours = ListParams::default().labels(&format!("app.kubernetes.io/name={MEMBER}"));
-    let pods = pods_api.list(&ours).await.context("inspecting the agent's pod")?;
+    let agent_selector = ListParams::default().labels(&format!("app.kubernetes.io/name={MEMBER}"));
+    let pods = pods_api.list(&agent_selector).await.context("inspecting the agent's pod")?;
     let Some(pod) = pods.items.into_iter().next() else { return Ok("the agent has no pod yet".to_owned()) };
     // The last line of the agent's log says why it waits, or why the hub has refused it.
-    let last = pods_api.logs(&pod.name_any(), &LogParams { tail_lines: Some(1), ..LogParams::default() }).await;
-    let last = last.unwrap_or_default();
-    if let Some((_, why)) = last.split_once("waiting to join: ").or_else(|| last.split_once("error: ")) {
+    let last_log_line =
+        pods_api.logs(&pod.name_any(), &LogParams { tail_lines: Some(1), ..LogParams::default() }).await;
+    let last_log_line = last_log_line.unwrap_or_default();
+    if let Some((_, why)) =
+        last_log_line.split_once("waiting to join: ").or_else(|| last_log_line.split_once("error: "))
+    {
         return Ok(fluvial_client::output::plain(why.trim()));
     }
 
     // Otherwise say why its container is waiting, or else give the phase of the pod and an unmet condition.
     let status = pod.status.unwrap_or_default();
     let container = status.container_statuses.unwrap_or_default().into_iter().next();
-    let ended = container.as_ref().and_then(|container| container.last_state.clone()?.terminated);
+    let last_termination = container.as_ref().and_then(|container| container.last_state.clone()?.terminated);
     if let Some(waiting) = container.and_then(|container| container.state?.waiting) {
         let reason = waiting.reason.unwrap_or_default();
         let message = waiting.message.unwrap_or_default();
-        let ended = ended.map(|ended| format!("; it ended with {}", ended.exit_code)).unwrap_or_default();
-        return Ok(format!("the agent is waiting: {reason} {message}{ended}").trim_end().to_owned());
+        let exit_note =
+            last_termination.map(|state| format!("; it ended with {}", state.exit_code)).unwrap_or_default();
+        return Ok(format!("the agent is waiting: {reason} {message}{exit_note}").trim_end().to_owned());
     }
-    let unmet = status.conditions.unwrap_or_default().into_iter().find(|condition| condition.status == "False");
-    let why = unmet.and_then(|condition| condition.message).map(|why| format!(": {why}")).unwrap_or_default();
+    let unmet_condition =
+        status.conditions.unwrap_or_default().into_iter().find(|condition| condition.status == "False");
+    let why = unmet_condition.and_then(|condition| condition.message).map(|why| format!(": {why}")).unwrap_or_default();
     Ok(format!("the agent is {}{why}", status.phase.unwrap_or_default()))
 }
 
 /// Applies every object in the manifest. CRDs installed by others are left unchanged.
 async fn apply(client: &Client, manifest: &str) -> Result<()> {
-    let mut kinds: HashMap<TypeMeta, (ApiResource, Scope)> = HashMap::new();
+    let mut resources: HashMap<TypeMeta, (ApiResource, Scope)> = HashMap::new();
     let mut namespace_owner = None;
     let mut role_owner = None;
     for document in serde_yaml_ng::Deserializer::from_str(manifest) {
@@ -130,26 +137,31 @@ async fn apply(client: &Client, manifest: &str) -> Result<()> {
         }
         let mut object: DynamicObject = serde_json::from_value(value).context("reading the manifest")?;
         let types = object.types.clone().context("an object of the manifest has no kind")?;
-        let shown = format!("{} {}", types.kind, object.name_any());
+        let object_label = format!("{} {}", types.kind, object.name_any());
         // Ask the cluster only once for the resource and scope of each kind.
-        let (kind, scope) = match kinds.get(&types) {
-            Some(known) => known.clone(),
+        let (resource, scope) = match resources.get(&types) {
+            Some(cached_kind) => cached_kind.clone(),
             None => {
-                let wanted = GroupVersionKind::try_from(&types).with_context(|| format!("reading {shown}"))?;
-                let (kind, capabilities) =
-                    pinned_kind(client, &wanted).await.with_context(|| format!("asking the cluster for {shown}"))?;
-                kinds.entry(types.clone()).or_insert((kind, capabilities.scope)).clone()
+                let group_version_kind =
+                    GroupVersionKind::try_from(&types).with_context(|| format!("reading {object_label}"))?;
+                let (resource, capabilities) = pinned_kind(client, &group_version_kind)
+                    .await
+                    .with_context(|| format!("asking the cluster for {object_label}"))?;
+                resources.entry(types.clone()).or_insert((resource, capabilities.scope)).clone()
             }
         };
-        let objects: Api<DynamicObject> = match (&scope, object.namespace()) {
-            (Scope::Namespaced, Some(namespace)) => Api::namespaced_with(client.clone(), &namespace, &kind),
-            _ => Api::all_with(client.clone(), &kind),
+        let api: Api<DynamicObject> = match (&scope, object.namespace()) {
+            (Scope::Namespaced, Some(namespace)) => Api::namespaced_with(client.clone(), &namespace, &resource),
+            _ => Api::all_with(client.clone(), &resource),
         };
         // Leave a CRD alone if its labels show that somebody else installed it.
         if types.kind == DEFINITION {
-            let existing = objects.get_opt(&object.name_any()).await.with_context(|| format!("looking for {shown}"))?;
-            if existing.is_some_and(|existing| existing.labels().get(PART_OF.0).is_none_or(|of| of != PART_OF.1)) {
-                eprintln!("{shown} already exists and is left unchanged");
+            let existing =
+                api.get_opt(&object.name_any()).await.with_context(|| format!("looking for {object_label}"))?;
+            if existing
+                .is_some_and(|existing| existing.labels().get(PART_OF.0).is_none_or(|part_of| part_of != PART_OF.1))
+            {
+                eprintln!("{object_label} already exists and is left unchanged");
                 continue;
             }
         }
@@ -162,12 +174,12 @@ async fn apply(client: &Client, manifest: &str) -> Result<()> {
             object.metadata.owner_references = owner.clone().map(|owner| vec![owner]);
         }
         let apply_params = PatchParams::apply(MANAGER).force();
-        let applied = objects.patch(&object.name_any(), &apply_params, &Patch::Apply(&object)).await;
-        let applied = applied.with_context(|| format!("applying {shown}"))?;
+        let applied_object = api.patch(&object.name_any(), &apply_params, &Patch::Apply(&object)).await;
+        let applied_object = applied_object.with_context(|| format!("applying {object_label}"))?;
         if types.kind == "Namespace" {
-            namespace_owner = applied.owner_ref(&kind);
-        } else if types.kind == "ClusterRole" && applied.name_any() == CLUSTER_ROLE {
-            role_owner = applied.owner_ref(&kind);
+            namespace_owner = applied_object.owner_ref(&resource);
+        } else if types.kind == "ClusterRole" && applied_object.name_any() == CLUSTER_ROLE {
+            role_owner = applied_object.owner_ref(&resource);
         }
     }
     Ok(())

@@ -37,26 +37,27 @@ impl Options {
     pub(super) async fn print(self, kubeconfig: Option<PathBuf>) -> Result<()> {
         let client = cluster::client(kubeconfig, None)?;
         // The Secrets to grant in each namespace: first those given with --secret, then those that its objects use.
-        let named = self.namespaces.iter().map(|name| (name.clone(), self.secrets.iter().cloned().collect()));
-        let mut secrets: BTreeMap<String, BTreeSet<String>> = named.collect();
+        let explicit_secrets =
+            self.namespaces.iter().map(|name| (name.clone(), self.secrets.iter().cloned().collect()));
+        let mut secrets: BTreeMap<String, BTreeSet<String>> = explicit_secrets.collect();
         for info in [&Dataset::INFO, &DataMigrate::INFO, &DataProcess::INFO] {
             let kind = fluvial_operator::resource(info);
-            let named = self.namespaces.iter().map(|name| Api::namespaced_with(client.clone(), name, &kind));
-            for api in named.chain(self.all.then(|| Api::all_with(client.clone(), &kind))) {
+            let namespace_apis = self.namespaces.iter().map(|name| Api::namespaced_with(client.clone(), name, &kind));
+            for api in namespace_apis.chain(self.all.then(|| Api::all_with(client.clone(), &kind))) {
                 let is_whole = true;
                 let objects = cluster::list(&api, is_whole, |_| true).await;
                 for object in objects.with_context(|| format!("listing {}", info.plural))? {
-                    let used = secrets.entry(object.namespace().unwrap_or_default()).or_default();
+                    let secret_names = secrets.entry(object.namespace().unwrap_or_default()).or_default();
                     // The agent needs no access to the Secrets of a DataProcess, because the kubelet reads them.
                     if info.kind != DataProcess::INFO.kind {
-                        used.extend(namespace_roles::secrets_of(&object.data["spec"]));
+                        secret_names.extend(namespace_roles::secrets_of(&object.data["spec"]));
                     }
                 }
             }
         }
-        let objects = secrets
-            .iter()
-            .flat_map(|(namespace, used)| namespace_roles::objects(namespace, &self.agent_namespace, used, self.jobs));
+        let objects = secrets.iter().flat_map(|(namespace, secret_names)| {
+            namespace_roles::objects(namespace, &self.agent_namespace, secret_names, self.jobs)
+        });
         let documents = objects.map(|object| serde_yaml_ng::to_string(&object)).collect::<Result<Vec<_>, _>>()?;
         ensure!(
             !documents.is_empty(),

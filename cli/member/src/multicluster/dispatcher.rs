@@ -151,14 +151,14 @@ async fn active_workers(cluster: &Client) -> Result<HashMap<String, BTreeMap<Str
     let configs = list("MultiKueueConfig").await?;
     let mut workers = list("MultiKueueCluster").await?.items;
     workers.retain(is_active);
-    let of_config = |config: &DynamicObject| {
+    let workers_of_config = |config: &DynamicObject| {
         let names = config.data["spec"]["clusters"].as_array().cloned().unwrap_or_default();
         let members = workers.iter().filter(|worker| names.contains(&worker.name_any().into()));
-        let on_hub =
+        let name_on_hub =
             |worker: &DynamicObject| worker.labels().get(CLUSTER_LABEL).cloned().unwrap_or_else(|| worker.name_any());
-        (config.name_any(), members.map(|worker| (worker.name_any(), on_hub(worker))).collect())
+        (config.name_any(), members.map(|worker| (worker.name_any(), name_on_hub(worker))).collect())
     };
-    Ok(configs.iter().map(of_config).collect())
+    Ok(configs.iter().map(workers_of_config).collect())
 }
 
 /// Lists workers with the reasons for their rank, for an event.
@@ -179,10 +179,10 @@ struct Nomination {
 impl Pass<'_> {
     /// Chooses the worker clusters for a Workload. With `widen`, the next best cluster is added to the nominated ones.
     async fn choose(&mut self, waiting: &Waiting, widen: bool) -> Result<Nomination> {
-        let config = &waiting.parameters;
-        let nominated = &waiting.workload.nominated;
-        let workers = self.workers.get(config).filter(|workers| !workers.is_empty());
-        let workers = workers.with_context(|| format!("MultiKueueConfig \"{config}\" has no active cluster"))?;
+        let config_name = &waiting.parameters;
+        let nominated_names = &waiting.workload.nominated;
+        let workers = self.workers.get(config_name).filter(|workers| !workers.is_empty());
+        let workers = workers.with_context(|| format!("MultiKueueConfig \"{config_name}\" has no active cluster"))?;
         // A Workload with volume claims may mount datasets, so rank the workers by where those are.
         if !waiting.workload.claims.is_empty() {
             // The hub is read once in a pass. A failure is remembered too, and fails the later Workloads.
@@ -191,36 +191,36 @@ impl Pass<'_> {
                 None => Fleet::read(self.hub).await,
             };
             let fleet = self.fleet.insert(fleet).as_mut().map_err(|error| anyhow!("{error:#}"))?;
-            if let Some(ranked) = fleet.rank(waiting, workers, self.options.place).await? {
-                let chosen = dispatch::nominate(&ranked, nominated, widen);
+            if let Some(ranked_workers) = fleet.rank(waiting, workers, self.options.place).await? {
+                let chosen = dispatch::nominate(&ranked_workers, nominated_names, widen);
                 if chosen.is_empty() {
-                    let message = format!("no cluster fits: {}", explain(ranked.iter()));
+                    let message = format!("no cluster fits: {}", explain(ranked_workers.iter()));
                     return Ok(Nomination { chosen: Vec::new(), message });
                 }
                 for placement in chosen.iter().flat_map(|worker| &worker.placements) {
                     fleet.ensure_placement(placement).await.context("creating a Placement")?;
                 }
-                let message = explain(chosen.iter().copied().filter(|worker| !nominated.contains(&worker.name)));
+                let message = explain(chosen.iter().copied().filter(|worker| !nominated_names.contains(&worker.name)));
                 return Ok(Nomination { chosen: chosen.iter().map(|worker| worker.name.clone()).collect(), message });
             }
         }
         // Without a dataset, no worker is better than another.
-        let all = dispatch::nominate_all(workers, &waiting.object.uid().unwrap_or_default());
-        let message = format!("{} (its pods mount no dataset of the hub)", all.join(", "));
-        Ok(Nomination { chosen: all, message })
+        let all_workers = dispatch::nominate_all(workers, &waiting.object.uid().unwrap_or_default());
+        let message = format!("{} (its pods mount no dataset of the hub)", all_workers.join(", "));
+        Ok(Nomination { chosen: all_workers, message })
     }
 
     /// Chooses clusters for a Workload, and writes them to its status if they have changed. Fails if no cluster fits.
     async fn dispatch(&mut self, waiting: &Waiting, wait: &mut Wait) -> Result<()> {
-        let Nomination { chosen, message } =
-            self.choose(waiting, wait.widened.elapsed() >= self.options.widen_after).await?;
-        let nominated = &waiting.workload.nominated;
-        if chosen != *nominated {
+        let should_widen = wait.widened.elapsed() >= self.options.widen_after;
+        let Nomination { chosen: chosen_clusters, message } = self.choose(waiting, should_widen).await?;
+        let nominated_clusters = &waiting.workload.nominated;
+        if chosen_clusters != *nominated_clusters {
             // A server-side apply deletes the fields that its manager owned and that the patch omits, so send the whole
             // status.
             let kind = kind("Workload");
             let mut status = waiting.object.data["status"].clone();
-            status["nominatedClusterNames"] = json!(chosen);
+            status["nominatedClusterNames"] = json!(chosen_clusters);
             let metadata = json!({ "resourceVersion": waiting.object.resource_version() });
             let patch =
                 json!({ "apiVersion": kind.api_version, "kind": kind.kind, "metadata": metadata, "status": status });
@@ -235,12 +235,12 @@ impl Pass<'_> {
                 wait.due = Instant::now();
                 return Ok(());
             }
-            if chosen.iter().any(|name| !nominated.contains(name)) {
+            if chosen_clusters.iter().any(|name| !nominated_clusters.contains(name)) {
                 wait.widened = Instant::now();
                 self.workloads.record(waiting, EventType::Normal, "Nominated", &message).await;
             }
         }
-        ensure!(!chosen.is_empty(), message);
+        ensure!(!chosen_clusters.is_empty(), message);
         wait.problem.clear();
         Ok(())
     }
@@ -259,23 +259,24 @@ pub(super) async fn run(options: &Options, hub: &Path, cluster: &Client, interva
             sleep(PASS_INTERVAL).await;
             // `waits` is rebuilt in each pass, which drops the Workloads that no longer wait.
             let now = Instant::now();
-            let mut before = std::mem::take(&mut waits);
-            let mut due = Vec::new();
+            let mut previous_waits = std::mem::take(&mut waits);
+            let mut due_workloads = Vec::new();
             for waiting in workloads.waiting() {
                 // Skip a Workload that has a cluster already, or whose other checks have not passed: MultiKueue would
                 // not send it anywhere yet.
-                let mut others = waiting.workload.checks.iter().filter(|check| **check != waiting.check);
-                if waiting.workload.is_assigned || others.any(|check| check.state != "Ready") {
+                let mut other_checks = waiting.workload.checks.iter().filter(|check| **check != waiting.check);
+                if waiting.workload.is_assigned || other_checks.any(|check| check.state != "Ready") {
                     continue;
                 }
                 let key = waiting.key();
-                let wait = before.remove(&key).unwrap_or(Wait { due: now, widened: now, problem: String::new() });
+                let wait =
+                    previous_waits.remove(&key).unwrap_or(Wait { due: now, widened: now, problem: String::new() });
                 if wait.due <= now {
-                    due.push(waiting);
+                    due_workloads.push(waiting);
                 }
                 waits.insert(key, wait);
             }
-            if due.is_empty() {
+            if due_workloads.is_empty() {
                 continue;
             }
 
@@ -288,7 +289,7 @@ pub(super) async fn run(options: &Options, hub: &Path, cluster: &Client, interva
                     continue;
                 }
             };
-            for waiting in due {
+            for waiting in due_workloads {
                 let Some(wait) = waits.get_mut(&waiting.key()) else { continue };
                 wait.due = now + interval;
                 let Err(error) = pass.dispatch(&waiting, wait).await else { continue };

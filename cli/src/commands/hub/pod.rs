@@ -108,7 +108,7 @@ pub(super) async fn run(options: Options) -> Result<()> {
     if hub.public_addresses.is_empty() {
         hub.public_addresses.push(service.clone());
     }
-    let public = hub.public_addresses[0].clone();
+    let public_address = hub.public_addresses[0].clone();
     let separate_teams = options.separate_teams;
     let pod =
         Pod { cluster, data_dir: hub.data_dir.clone(), listen, advertise, service, peers, secret, separate_teams };
@@ -143,7 +143,7 @@ pub(super) async fn run(options: Options) -> Result<()> {
     }
     tokio::select! {
         ended = Box::pin(serve::run(hub)) => ended,
-        never = Box::pin(pod.keep_kubeconfigs(&public)) => match never {},
+        never = Box::pin(pod.keep_kubeconfigs(&public_address)) => match never {},
     }
 }
 
@@ -262,29 +262,31 @@ impl Pod {
     }
 
     /// Keeps the administrator's kubeconfigs in the Secret current: stores them at the start, after a rotation of the
-    /// CA, and after `RENEW_AFTER`. `public` is the hubs' public address.
-    async fn keep_kubeconfigs(&self, public: &str) -> Infallible {
-        let mut stored = None;
+    /// CA, and after `RENEW_AFTER`.
+    async fn keep_kubeconfigs(&self, public_address: &str) -> Infallible {
+        let mut last_stored = None;
         let mut failing_since = None;
         loop {
             let directory = DataDirectory::new(&self.data_dir);
             // The trusted certificates and the active CA. A change of either means that the CA was rotated.
             let trust = (directory.certificates().ok(), directory.authority().ok().map(|active| active.spki_pin()));
-            let is_due = stored.as_ref().is_none_or(|(old_trust, stored_at): &(_, Instant)| {
+            let is_due = last_stored.as_ref().is_none_or(|(old_trust, stored_at): &(_, Instant)| {
                 *old_trust != trust || stored_at.elapsed() > RENEW_AFTER
             });
             if is_due {
-                match self.store_kubeconfigs(public).await {
+                match self.store_kubeconfigs(public_address).await {
                     Ok(()) => {
-                        stored = Some((trust, Instant::now()));
+                        last_stored = Some((trust, Instant::now()));
                         failing_since = None;
                     }
-                    // Storing fails for some seconds while a hub starts, so warn only if the failure lasts.
-                    Err(error) if failing_since.get_or_insert_with(Instant::now).elapsed() > WARN_AFTER => {
-                        tracing::warn!("the administrator's kubeconfig is not stored: {error:#}");
-                        failing_since = None;
+                    Err(error) => {
+                        // Storing fails for some seconds while a hub starts, so warn only if the failure lasts.
+                        let first_failure = *failing_since.get_or_insert_with(Instant::now);
+                        if first_failure.elapsed() > WARN_AFTER {
+                            tracing::warn!("the administrator's kubeconfig is not stored: {error:#}");
+                            failing_since = None;
+                        }
                     }
-                    Err(_) => {}
                 }
             }
             sleep(RETRY).await;

@@ -31,17 +31,27 @@ pub(super) async fn prepare(data_dir: &Path, listen: SocketAddr, advertise: &str
     let mut file = tempfile::NamedTempFile::new().context("making a temporary file")?;
     let mut write = |data: &[u8]| file.write_all(data).context("writing the temporary snapshot");
     Box::pin(read_stopped_hub(data_dir.to_owned(), derivation, key, &mut write)).await?;
-    let staged = staged(data_dir);
-    if staged.exists() {
-        fs::remove_dir_all(&staged).with_context(|| format!("removing {}, of an earlier attempt", staged.display()))?;
+    let staging_dir = staged(data_dir);
+    if staging_dir.exists() {
+        fs::remove_dir_all(&staging_dir)
+            .with_context(|| format!("removing {}, of an earlier attempt", staging_dir.display()))?;
     }
     let advertise = Some(advertise.to_owned());
-    let options =
-        RestoreOptions { file: file.path().to_owned(), password, data_dir: staged, listen, advertise, settle: SETTLE };
+    let options = RestoreOptions {
+        file: file.path().to_owned(),
+        password,
+        data_dir: staging_dir,
+        listen,
+        advertise,
+        settle: SETTLE,
+    };
     fluvial_runtime::spawn_blocking(move || restore(options)).await??;
-    let old = data_dir.with_extension(Timestamp::now().strftime("before-%Y%m%dT%H%M%SZ").to_string());
-    fs::rename(data_dir, &old).with_context(|| format!("renaming {}", data_dir.display()))?;
-    tracing::warn!("this hub begins a new fleet with the state that it had; its old files stay in {}", old.display());
+    let old_dir = data_dir.with_extension(Timestamp::now().strftime("before-%Y%m%dT%H%M%SZ").to_string());
+    fs::rename(data_dir, &old_dir).with_context(|| format!("renaming {}", data_dir.display()))?;
+    tracing::warn!(
+        "this hub begins a new fleet with the state that it had; its old files stay in {}",
+        old_dir.display()
+    );
     Ok(())
 }
 

@@ -55,11 +55,12 @@ pub(super) async fn run(kubeconfig: Option<PathBuf>, options: Options, password:
         std::fs::create_dir_all(&file).with_context(|| format!("making {}", file.display()))?;
         file.push(Timestamp::now().strftime(NAME).to_string());
     }
-    let shown = || format!("writing {}", file.display());
+    let writing_context = || format!("writing {}", file.display());
     let folder = file.parent().filter(|path| !path.as_os_str().is_empty()).unwrap_or(Path::new("."));
     // The temporary file is readable only by its owner, and is removed on failure.
-    let mut part = tempfile::Builder::new().prefix(".fluvial-snapshot-").tempfile_in(folder).with_context(shown)?;
-    let mut write = |data: &[u8]| part.write_all(data).with_context(shown);
+    let mut temporary_file =
+        tempfile::Builder::new().prefix(".fluvial-snapshot-").tempfile_in(folder).with_context(writing_context)?;
+    let mut write = |data: &[u8]| temporary_file.write_all(data).with_context(writing_context);
     let derivation = Derivation::fresh();
     let key = {
         let derivation = derivation.clone();
@@ -73,45 +74,52 @@ pub(super) async fn run(kubeconfig: Option<PathBuf>, options: Options, password:
         let request = json!({ "derivation": derivation, "key": STANDARD.encode(key.as_slice()) });
         download(kubeconfig.clone(), request, &mut write).await?
     };
-    let contents = snapshot::inspect(part.path())?;
+    let contents = snapshot::inspect(temporary_file.path())?;
     if is_stale {
-        let revision = contents.header.revision;
-        // Refuse to overwrite a later snapshot of the same fleet.
-        if let Ok(Contents { header: old, .. }) = snapshot::inspect(&file) {
-            ensure!(
-                old.cluster != contents.header.cluster || old.revision <= revision,
-                "{} is newer (revision {}) than what this hub has ({revision}), and was kept",
-                file.display(),
-                old.revision
-            );
-        }
-        // No other hub has confirmed this hub's key, so an earlier snapshot may hold the only readable Secrets.
-        ensure!(
-            contents.footer.unreadable_secrets == 0 || (keep.is_none() && !file.exists()),
-            "this hub's data.key does not decrypt all Secrets, so its snapshot replaces no other: repair that file, \
-             or save to a new file without --keep"
-        );
+        check_stale_snapshot(&contents, &file, keep.is_some())?;
         eprintln!("warning: no majority of the hubs has confirmed this snapshot: it may lack the last writes");
     }
     // The new snapshot and its name must be on disk before any older snapshot is deleted.
-    part.as_file().sync_all().with_context(shown)?;
-    part.persist(&file).with_context(shown)?;
-    std::fs::File::open(folder).and_then(|folder| folder.sync_all()).with_context(shown)?;
+    temporary_file.as_file().sync_all().with_context(writing_context)?;
+    temporary_file.persist(&file).with_context(writing_context)?;
+    std::fs::File::open(folder).and_then(|folder| folder.sync_all()).with_context(writing_context)?;
     if !is_stale && let Err(error) = report_saved(kubeconfig, &contents).await {
         eprintln!("warning: the snapshot is saved, but `fluvial status` will not show it: {error:#}");
     }
     if let Some(keep) = keep {
-        let others = prune(folder, &file, &contents.header.cluster, keep.into())
+        let unrelated_snapshots = prune(folder, &file, &contents.header.cluster, keep.into())
             .with_context(|| format!("deleting old snapshots in {}", folder.display()))?;
-        if others > 0 {
+        if unrelated_snapshots > 0 {
             eprintln!(
                 "--keep leaves {} in {}: of another fleet, from before a restore, or unreadable",
-                output::count(others, "snapshot", "snapshots"),
+                output::count(unrelated_snapshots, "snapshot", "snapshots"),
                 folder.display()
             );
         }
     }
     Ok(Saved { file, contents })
+}
+
+/// Fails if a stale snapshot with `contents` might replace a better one: the one in `file` or, with `prunes_folder`,
+/// any in its folder.
+fn check_stale_snapshot(contents: &Contents, file: &Path, prunes_folder: bool) -> Result<()> {
+    let revision = contents.header.revision;
+    // Refuse to overwrite a later snapshot of the same fleet.
+    if let Ok(Contents { header: old_header, .. }) = snapshot::inspect(file) {
+        ensure!(
+            old_header.cluster != contents.header.cluster || old_header.revision <= revision,
+            "{} is newer (revision {}) than what this hub has ({revision}), and was kept",
+            file.display(),
+            old_header.revision
+        );
+    }
+    // No other hub has confirmed this hub's key, so an earlier snapshot may hold the only readable Secrets.
+    ensure!(
+        contents.footer.unreadable_secrets == 0 || (!prunes_folder && !file.exists()),
+        "this hub's data.key does not decrypt all Secrets, so its snapshot replaces no other: repair that file, \
+             or save to a new file without --keep"
+    );
+    Ok(())
 }
 
 /// Starts the stopped hub in `data_dir` for a moment, and passes the bytes of a snapshot of its state to `write`. `key`
@@ -193,8 +201,8 @@ async fn download(
 /// Only files named by [`NAME`] count. `newest` always stays, even if the clock has gone back. Unreadable snapshots and
 /// those of other fleets stay too, since they may be all that is left of a lost fleet.
 fn prune(folder: &Path, newest: &Path, fleet: &str, keep: usize) -> std::io::Result<u64> {
-    let mut older = Vec::new();
-    let mut others = 0;
+    let mut older_snapshots = Vec::new();
+    let mut unrelated_snapshots = 0;
     for entry in std::fs::read_dir(folder)? {
         let entry = entry?;
         let path = entry.path();
@@ -202,12 +210,12 @@ fn prune(folder: &Path, newest: &Path, fleet: &str, keep: usize) -> std::io::Res
             continue;
         }
         if snapshot::read_header(&path).is_ok_and(|header| header.cluster == fleet) {
-            older.push(path);
+            older_snapshots.push(path);
         } else {
-            others += 1;
+            unrelated_snapshots += 1;
         }
     }
-    older.sort();
-    older.iter().rev().skip(keep - 1).try_for_each(std::fs::remove_file)?;
-    Ok(others)
+    older_snapshots.sort();
+    older_snapshots.iter().rev().skip(keep - 1).try_for_each(std::fs::remove_file)?;
+    Ok(unrelated_snapshots)
 }
