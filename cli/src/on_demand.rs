@@ -135,17 +135,17 @@ pub(crate) async fn while_fleet_runs(
     work: impl Future<Output = Result<()>>,
 ) -> Result<()> {
     let Some((kubeconfig, data_dir)) = local_fleet(kubeconfig) else { return work.await };
-    let process = || running(&data_dir).ok().flatten();
-    let first_process = process();
-    let first_settings = fs::read(&kubeconfig).ok();
-    let gone = async {
+    let running_pid = || running(&data_dir).ok().flatten();
+    let first_pid = running_pid();
+    let first_kubeconfig = fs::read(&kubeconfig).ok();
+    let fleet_gone = async {
         let mut deadline = Instant::now() + RESTART_TIMEOUT;
         while Instant::now() < deadline {
             tokio::time::sleep(WATCH_INTERVAL).await;
             // A fleet that has come back on another port has rewritten the kubeconfig, and is out of the command's
             // reach.
-            let is_reachable =
-                process().is_some_and(|pid| Some(pid) == first_process || fs::read(&kubeconfig).ok() == first_settings);
+            let is_reachable = running_pid()
+                .is_some_and(|pid| Some(pid) == first_pid || fs::read(&kubeconfig).ok() == first_kubeconfig);
             if is_reachable {
                 deadline = Instant::now() + RESTART_TIMEOUT;
             }
@@ -153,7 +153,7 @@ pub(crate) async fn while_fleet_runs(
     };
     tokio::select! {
         outcome = work => outcome,
-        () = gone => Err(anyhow!(
+        () = fleet_gone => Err(anyhow!(
             "the local fleet has stopped (log: {}); `fluvial up --detach` starts it again and continues its work",
             data_dir.join(background::LOG_FILE).display()
         )),

@@ -19,21 +19,21 @@ pub(crate) fn build_sbom(files: &[(String, Vec<u8>)]) -> Vec<u8> {
         })
     };
     // List the Rust packages that are linked into the program.
-    let linked = PACKAGES.lines().enumerate().filter_map(|(id, line)| {
+    let rust_packages = PACKAGES.lines().enumerate().filter_map(|(id, line)| {
         let [name, version, licence] = line.split('\t').collect::<Vec<_>>().try_into().ok()?;
-        let mut linked = package(id, name);
-        linked["versionInfo"] = json!(version);
+        let mut rust_package = package(id, name);
+        rust_package["versionInfo"] = json!(version);
         if !licence.is_empty() {
             // Older packages write "/" for OR, which is not a valid SPDX expression.
-            linked["licenseDeclared"] = json!(licence.replace('/', " OR "));
+            rust_package["licenseDeclared"] = json!(licence.replace('/', " OR "));
         }
-        linked["externalRefs"] = json!([{
+        rust_package["externalRefs"] = json!([{
             "referenceCategory": "PACKAGE-MANAGER", "referenceType": "purl",
             "referenceLocator": format!("pkg:cargo/{name}@{version}"),
         }]);
-        Some(linked)
+        Some(rust_package)
     });
-    let mut packages: Vec<Value> = linked.collect();
+    let mut packages: Vec<Value> = rust_packages.collect();
 
     // Add the bundled system libraries, each with its digest.
     for (path, content) in files {
@@ -45,8 +45,11 @@ pub(crate) fn build_sbom(files: &[(String, Vec<u8>)]) -> Vec<u8> {
     }
 
     // The namespace comes from a digest, and the time is fixed, so that the document is reproducible.
-    let describes = |package: &Value| json!({ "spdxElementId": DOCUMENT, "relationshipType": "DESCRIBES", "relatedSpdxElement": package["SPDXID"] });
-    let relationships: Vec<Value> = packages.iter().map(describes).collect();
+    let relationship_to = |package: &Value| {
+        let id = &package["SPDXID"];
+        json!({ "spdxElementId": DOCUMENT, "relationshipType": "DESCRIBES", "relatedSpdxElement": id })
+    };
+    let relationships: Vec<Value> = packages.iter().map(relationship_to).collect();
     let digest = hex::encode(Sha256::digest(json!(packages).to_string()));
     let bill = json!({
         "spdxVersion": "SPDX-2.3", "dataLicense": "CC0-1.0", "SPDXID": DOCUMENT, "name": "fluvial",

@@ -308,15 +308,15 @@ impl BlockDatabase {
     ///
     /// If the disk lacks room for the copy, only logs a warning and returns `Ok`.
     fn salvage(&self, name: &str) -> io::Result<()> {
-        let size = |name: &str| fs::metadata(self.directory.join(name)).map_or(0, |file| file.len());
+        let file_size = |name: &str| fs::metadata(self.directory.join(name)).map_or(0, |file| file.len());
         // Subtract what an interrupted salvage has already copied.
-        let bytes_to_copy = size(name).saturating_sub(size(FILE));
-        let missing = bytes_to_copy.saturating_sub((self.room)(&self.directory)?);
-        if missing > 0 {
+        let bytes_to_copy = file_size(name).saturating_sub(file_size(FILE));
+        let missing_bytes = bytes_to_copy.saturating_sub((self.room)(&self.directory)?);
+        if missing_bytes > 0 {
             tracing::warn!(
                 "{} cannot be salvaged until its disk has {} MiB more free space; blocks are read from it meanwhile",
                 self.directory.join(name).display(),
-                missing.div_ceil(1 << 20)
+                missing_bytes.div_ceil(1 << 20)
             );
             return Ok(());
         }
@@ -324,8 +324,8 @@ impl BlockDatabase {
             let blocks: Vec<&[u8]> = blocks.iter().map(Vec::as_slice).collect();
             self.try_write(&|connection| table::put(connection, &blocks, NO_OWNER, clock::for_records()))
         };
-        let copied = self.connect(name, OpenFlags::empty()).and_then(|damaged| salvage::copy(&damaged, &put));
-        let blocks = copied.map_err(|error| self.failure(&error))?;
+        let copy_result = self.connect(name, OpenFlags::empty()).and_then(|damaged| salvage::copy(&damaged, &put));
+        let blocks = copy_result.map_err(|error| self.failure(&error))?;
         if name == DAMAGED {
             self.rename(DAMAGED, SALVAGED)?;
         }

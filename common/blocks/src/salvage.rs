@@ -23,34 +23,34 @@ pub(crate) fn copy(damaged: &Connection, put: &dyn Fn(&[Vec<u8>]) -> Result<()>)
     // tables.
     let _ = damaged.execute_batch("PRAGMA writable_schema = ON");
     let mut batch = Batch::default();
-    let mut count = 0;
-    let mut after = 0_i64;
-    let mut failures = 0;
+    let mut block_count = 0;
+    let mut last_row_id = 0_i64;
+    let mut consecutive_failures = 0;
     loop {
-        match next_row(damaged, after) {
+        match next_row(damaged, last_row_id) {
             Ok(None) => break,
             Ok(Some((id, block))) => {
                 // The row id itself may be damaged. Clamp it, so that a low id cannot cause an endless loop and a huge
                 // one cannot skip all remaining rows.
-                after = id.clamp(after + 1, after.saturating_add(1 << 20));
-                failures = 0;
+                last_row_id = id.clamp(last_row_id + 1, last_row_id.saturating_add(1 << 20));
+                consecutive_failures = 0;
                 // A row whose id had to be clamped is not counted, because it may be read again.
-                count += usize::from(id == after);
-                batch.push(block).map_or(Ok(()), |full| put(&full))?;
+                block_count += usize::from(id == last_row_id);
+                batch.push(block).map_or(Ok(()), |full_batch| put(&full_batch))?;
             }
             Err(error) if is_damage(&error) => {
                 // Skip ahead, in growing steps, to find the first readable row after the damage.
-                after += 1 << (failures / TRIES_PER_DISTANCE);
-                failures += 1;
+                last_row_id += 1 << (consecutive_failures / TRIES_PER_DISTANCE);
+                consecutive_failures += 1;
             }
             Err(error) => return Err(error),
         }
         // No real table has row ids this high. The limit ends the search if the rest of the table is unreadable.
-        if after > 1 << 36 {
+        if last_row_id > 1 << 36 {
             break;
         }
     }
-    put(&batch.blocks).map(|()| count)
+    put(&batch.blocks).map(|()| block_count)
 }
 
 /// The id and data of the first row whose id is greater than `after`.

@@ -154,23 +154,23 @@ pub(crate) fn forget_unowned(connection: &Connection) -> Result<()> {
 pub(crate) fn put(connection: &mut Connection, blocks: &[&[u8]], owner: &str, now: SystemTime) -> Result<()> {
     let transaction = begin(connection, Durability::Synced)?;
     let owner = owner_id(&transaction, owner)?;
-    let mut added = 0;
+    let mut added_bytes = 0;
     for block in blocks {
         let hash = BlockHash::of(block);
-        let found = find(&transaction, &hash)?;
-        if found.block.is_some() {
-            set_used(&transaction, found.id, now)?;
+        let lookup = find(&transaction, &hash)?;
+        if lookup.block.is_some() {
+            set_used(&transaction, lookup.id, now)?;
             continue;
         }
-        if found.is_damaged {
+        if lookup.is_damaged {
             transaction.execute("DELETE FROM blocks WHERE prefix = ?", [prefix(&hash)])?;
         }
         let mut insert =
             transaction.prepare_cached("INSERT INTO blocks (prefix, used, owner, data) VALUES (?, ?, ?, ?)")?;
         insert.execute(params![prefix(&hash), millis(now), owner, block])?;
-        added += row_bytes(block);
+        added_bytes += row_bytes(block);
     }
-    count_bytes(&transaction, owner, added)?;
+    count_bytes(&transaction, owner, added_bytes)?;
     transaction.commit()
 }
 
@@ -200,20 +200,20 @@ pub(crate) fn page(connection: &Connection, after: i64) -> Result<Vec<(i64, Bloc
 /// number.
 pub(crate) fn remove(connection: &mut Connection, hashes: &[BlockHash], unused_since: SystemTime) -> Result<usize> {
     let transaction = begin(connection, Durability::Unsynced)?;
-    let mut removed = 0;
+    let mut removed_blocks = 0;
     for hash in hashes {
-        let found = find(&transaction, hash)?;
-        let Some(block) = found.block.filter(|block| block.used <= unused_since) else { continue };
+        let lookup = find(&transaction, hash)?;
+        let Some(block) = lookup.block.filter(|block| block.used <= unused_since) else { continue };
         let mut delete = transaction.prepare_cached("DELETE FROM blocks WHERE id = ? RETURNING owner")?;
-        let owner = delete.query_row([found.id], |row| row.get(0))?;
+        let owner = delete.query_row([lookup.id], |row| row.get(0))?;
         count_bytes(&transaction, owner, -row_bytes(&block.data))?;
-        removed += 1;
+        removed_blocks += 1;
     }
     // The pragma frees one page for each row that it returns, so read all rows.
     transaction.prepare("PRAGMA incremental_vacuum")?.query_map([], |_| Ok(()))?.collect::<Result<()>>()?;
     transaction.commit()?;
     connection.query_row("PRAGMA wal_checkpoint(PASSIVE)", [], |_| Ok(()))?;
-    Ok(removed)
+    Ok(removed_blocks)
 }
 
 /// The total size in bytes of the blocks of `owner`; 0 for an unknown owner.

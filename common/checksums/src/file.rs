@@ -31,17 +31,18 @@ impl Checksum {
 
     /// Checksums the file in ranges of `range` bytes, each on its own thread, and combines the results in order.
     fn in_ranges(path: &Path, length: u64, range: u64, deadline: Option<Instant>) -> io::Result<Self> {
-        let read = |number: u64| Self::of_range(path, number * range, range, deadline);
+        let checksum_range = |number: u64| Self::of_range(path, number * range, range, deadline);
         std::thread::scope(|scope| {
-            let readers: Vec<_> = (1..length.div_ceil(range)).map(|number| scope.spawn(move || read(number))).collect();
-            let mut whole = read(0)?;
+            let readers: Vec<_> =
+                (1..length.div_ceil(range)).map(|number| scope.spawn(move || checksum_range(number))).collect();
+            let mut file_checksum = checksum_range(0)?;
             for reader in readers {
-                let next = reader.join().map_err(|_| io::Error::other("a reader of the file panicked"))??;
-                let next_bytes = usize::try_from(next.bytes).map_err(io::Error::other)?;
-                whole.crc32c = crc32c::crc32c_combine(whole.crc32c, next.crc32c, next_bytes);
-                whole.bytes += next.bytes;
+                let range_checksum = reader.join().map_err(|_| io::Error::other("a reader of the file panicked"))??;
+                let range_bytes = usize::try_from(range_checksum.bytes).map_err(io::Error::other)?;
+                file_checksum.crc32c = crc32c::crc32c_combine(file_checksum.crc32c, range_checksum.crc32c, range_bytes);
+                file_checksum.bytes += range_checksum.bytes;
             }
-            Ok(whole)
+            Ok(file_checksum)
         })
     }
 
@@ -53,16 +54,16 @@ impl Checksum {
         let mut checksum = Self::default();
         loop {
             let chunk = reader.fill_buf()?;
-            let read = chunk.len();
-            if read == 0 {
+            let chunk_bytes = chunk.len();
+            if chunk_bytes == 0 {
                 return Ok(checksum);
             }
             if deadline.is_some_and(|deadline| Instant::now() >= deadline) {
                 return Err(io::ErrorKind::TimedOut.into());
             }
             checksum.crc32c = crc32c::crc32c_append(checksum.crc32c, chunk);
-            checksum.bytes += read as u64;
-            reader.consume(read);
+            checksum.bytes += chunk_bytes as u64;
+            reader.consume(chunk_bytes);
         }
     }
 }

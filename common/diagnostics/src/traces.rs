@@ -149,21 +149,7 @@ pub fn start(service: &str) -> Result<(), String> {
     let url = reqwest::Url::parse(&url).ok().filter(|url| matches!(url.scheme(), "http" | "https"));
     let url = url.ok_or("OTEL_EXPORTER_OTLP_ENDPOINT must begin with http:// or https://")?;
 
-    // Build the HTTP client, with the configured headers and proxies.
-    let header = |pair: &str| {
-        let (name, value) = pair.split_once('=')?;
-        let value = percent_encoding::percent_decode_str(value.trim()).decode_utf8().ok()?;
-        Some((name.trim().parse::<HeaderName>().ok()?, value.parse().ok()?))
-    };
-    let headers: Option<HeaderMap> = setting("HEADERS").iter().flat_map(|all| all.split(',')).map(header).collect();
-    let headers = headers.ok_or("OTEL_EXPORTER_OTLP_HEADERS must be NAME=VALUE, separated by commas")?;
-    let client = reqwest::Client::builder().default_headers(headers).timeout(REQUEST_TIMEOUT);
-    let proxies = Proxies::read(std::env::var);
-    let client = client.proxy(reqwest::Proxy::custom(move |url| {
-        proxies.for_request(url.scheme(), url.host_str()?, url.port_or_known_default()?)
-    }));
-    let client = if proxy::is_bypassed(url.scheme(), url.host_str()) { client.no_proxy() } else { client };
-    let client = client.redirect(reqwest::redirect::Policy::none()).build().map_err(|error| chain(&error))?;
+    let client = collector_client(&url, setting("HEADERS").as_deref())?;
 
     // Describe this process, and start the exporter.
     let host = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
@@ -177,6 +163,25 @@ pub fn start(service: &str) -> Result<(), String> {
         tokio::spawn(export(client.post(url).header(CONTENT_TYPE, "application/json"), resource, queue));
     }
     Ok(())
+}
+
+/// Builds the HTTP client for the collector at `url`. `header_list` holds `NAME=VALUE` pairs, separated by commas.
+fn collector_client(url: &reqwest::Url, header_list: Option<&str>) -> Result<reqwest::Client, String> {
+    let parse_header = |pair: &str| {
+        let (name, value) = pair.split_once('=')?;
+        let value = percent_encoding::percent_decode_str(value.trim()).decode_utf8().ok()?;
+        Some((name.trim().parse::<HeaderName>().ok()?, value.parse().ok()?))
+    };
+    let headers: Option<HeaderMap> =
+        header_list.into_iter().flat_map(|list| list.split(',')).map(parse_header).collect();
+    let headers = headers.ok_or("OTEL_EXPORTER_OTLP_HEADERS must be NAME=VALUE, separated by commas")?;
+    let client = reqwest::Client::builder().default_headers(headers).timeout(REQUEST_TIMEOUT);
+    let proxies = Proxies::read(std::env::var);
+    let client = client.proxy(reqwest::Proxy::custom(move |url| {
+        proxies.for_request(url.scheme(), url.host_str()?, url.port_or_known_default()?)
+    }));
+    let client = if proxy::is_bypassed(url.scheme(), url.host_str()) { client.no_proxy() } else { client };
+    client.redirect(reqwest::redirect::Policy::none()).build().map_err(|error| chain(&error))
 }
 
 /// Ends the command's span in the trace of each operation that it has created, and sends what is queued.
@@ -199,11 +204,11 @@ async fn export(request: reqwest::RequestBuilder, resource: Value, mut queue: mp
     let mut is_failing = false;
     while queue.recv_many(&mut messages, BATCH).await > 0 {
         let mut spans = Vec::new();
-        let mut waiting = Vec::new();
+        let mut flush_waiters = Vec::new();
         for message in messages.drain(..) {
             match message {
                 Message::Span(span) => spans.push(span),
-                Message::Flush(done) => waiting.push(done),
+                Message::Flush(waiter) => flush_waiters.push(waiter),
             }
         }
         if !spans.is_empty() {
@@ -217,8 +222,8 @@ async fn export(request: reqwest::RequestBuilder, resource: Value, mut queue: mp
             }
             is_failing = outcome.is_err();
         }
-        for done in waiting {
-            let _ = done.send(());
+        for waiter in flush_waiters {
+            let _ = waiter.send(());
         }
     }
 }

@@ -55,23 +55,24 @@ pub fn config(file: &Kubeconfig) -> Result<Config, KubeconfigError> {
 /// # Errors
 /// If the context, its cluster or its server is missing, or a URL or certificate is invalid.
 pub fn current_context(file: &Kubeconfig) -> Result<Config, KubeconfigError> {
-    let name = file.current_context.as_ref().ok_or(KubeconfigError::CurrentContextNotSet)?;
-    let context = file.contexts.iter().find(|named| named.name == *name).and_then(|named| named.context.as_ref());
-    let context = context.ok_or_else(|| KubeconfigError::LoadContext(name.clone()))?;
+    let context_name = file.current_context.as_ref().ok_or(KubeconfigError::CurrentContextNotSet)?;
+    let context =
+        file.contexts.iter().find(|entry| entry.name == *context_name).and_then(|entry| entry.context.as_ref());
+    let context = context.ok_or_else(|| KubeconfigError::LoadContext(context_name.clone()))?;
     let cluster =
-        file.clusters.iter().find(|named| named.name == context.cluster).and_then(|named| named.cluster.as_ref());
+        file.clusters.iter().find(|entry| entry.name == context.cluster).and_then(|entry| entry.cluster.as_ref());
     let cluster = cluster.ok_or_else(|| KubeconfigError::LoadClusterOfContext(context.cluster.clone()))?;
-    let user = file.auth_infos.iter().find(|named| Some(&named.name) == context.user.as_ref());
+    let user = file.auth_infos.iter().find(|entry| Some(&entry.name) == context.user.as_ref());
     let server = cluster.server.as_ref().ok_or(KubeconfigError::MissingClusterUrl)?;
     let proxy = cluster.proxy_url.as_deref().filter(|url| !url.is_empty());
     // This conversion loads the CA's certificates, whether they are inline or in a file.
-    let loaded = ExecAuthCluster::try_from(cluster)?;
+    let cluster_details = ExecAuthCluster::try_from(cluster)?;
 
     let mut config = Config::new(server.parse().map_err(KubeconfigError::ParseClusterUrl)?);
     if let Some(namespace) = &context.namespace {
         config.default_namespace.clone_from(namespace);
     }
-    config.root_cert = loaded.certificate_authority_data.as_deref().map(certificates).transpose()?;
+    config.root_cert = cluster_details.certificate_authority_data.as_deref().map(certificates).transpose()?;
     config.accept_invalid_certs = cluster.insecure_skip_tls_verify.unwrap_or_default();
     config.disable_compression = cluster.disable_compression.unwrap_or_default();
     config.tls_server_name.clone_from(&cluster.tls_server_name);
@@ -79,7 +80,7 @@ pub fn current_context(file: &Kubeconfig) -> Result<Config, KubeconfigError> {
     config.auth_info = user.and_then(|user| user.auth_info.clone()).unwrap_or_default();
     // A credential plugin can ask for the details of the cluster.
     if let Some(plugin) = config.auth_info.exec.as_mut().filter(|plugin| plugin.provide_cluster_info) {
-        plugin.cluster = Some(loaded);
+        plugin.cluster = Some(cluster_details);
     }
     Ok(config)
 }

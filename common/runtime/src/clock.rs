@@ -144,26 +144,26 @@ pub fn is_settled() -> bool {
 pub fn track(directory: &Path) -> impl Future<Output = ()> + Send + use<> {
     let path = directory.join(FILE);
     // `None` in a simulation, which does not track the clock.
-    let settle = (!is_simulated()).then(|| {
+    let settle_time = (!is_simulated()).then(|| {
         let mut tracker = TRACKER.lock().unwrap_or_else(PoisonError::into_inner);
         tracker.get_or_insert_with(|| load(&path)).settle
     });
     async move {
-        let Some(settle) = settle else { return std::future::pending().await };
-        let mut saved: Option<(Instant, State)> = None;
+        let Some(settle_time) = settle_time else { return std::future::pending().await };
+        let mut last_save: Option<(Instant, State)> = None;
         while let (_, Some(state)) = update() {
             // Whether a jump has begun, ended or changed its direction since the last save.
-            let has_changed = saved.map_or(0, |(_, earlier)| earlier.jump.signum()) != state.jump.signum();
-            if has_changed {
-                log_jump_change(state, settle);
+            let has_jump_changed = last_save.map_or(0, |(_, earlier)| earlier.jump.signum()) != state.jump.signum();
+            if has_jump_changed {
+                log_jump_change(state, settle_time);
             }
-            if has_changed || saved.is_none_or(|(at, _)| at.elapsed() >= SAVE_INTERVAL) {
+            if has_jump_changed || last_save.is_none_or(|(saved_at, _)| saved_at.elapsed() >= SAVE_INTERVAL) {
                 let target = path.clone();
                 if let Ok(Err(error)) = tokio::task::spawn_blocking(move || save(&target, state)).await {
                     // The failure is harmless: if the next start reads an older state, it only deletes things later.
                     tracing::debug!(path = %path.display(), %error, "cannot save the time");
                 }
-                saved = Some((Instant::now(), state));
+                last_save = Some((Instant::now(), state));
             }
             tokio::time::sleep(CHECK_INTERVAL).await;
         }

@@ -117,47 +117,51 @@ pub async fn first_success<T, E, F: Future<Output = Result<T, E>>>(
     attempt: impl Fn(usize) -> F,
     on_outage: impl Fn(usize, Option<&E>),
 ) -> Result<T, Vec<E>> {
-    let mut untried: Vec<usize> = (0..places.len()).collect();
+    let mut untried_places: Vec<usize> = (0..places.len()).collect();
     let mut running = Vec::<Attempt<F>>::new();
-    let mut failed = Vec::<(usize, E)>::new();
+    let mut failures = Vec::<(usize, E)>::new();
     // Whether to start the next place now, and when to do so if no attempt ends first.
-    let mut is_due = true;
-    let mut due_at = Instant::now();
+    let mut is_next_due = true;
+    let mut next_due_at = Instant::now();
     loop {
-        if is_due && let Some((place, patience)) = take_next(places, &mut untried) {
+        if is_next_due && let Some((place, patience)) = take_next(places, &mut untried_places) {
             let started = Instant::now();
-            due_at = started + patience;
+            next_due_at = started + patience;
             running.push(Attempt { place, started, future: Box::pin(attempt(place)) });
         }
         if running.is_empty() {
-            failed.sort_by_key(|(place, _)| *place);
-            return Err(failed.into_iter().map(|(_, error)| error).collect());
+            failures.sort_by_key(|(place, _)| *place);
+            return Err(failures.into_iter().map(|(_, error)| error).collect());
         }
         // Resolves with the position in `running` and the result of the first attempt that ends.
-        let any = poll_fn(|context| {
-            for (at, attempt) in running.iter_mut().enumerate() {
+        let first_to_end = poll_fn(|context| {
+            for (position, attempt) in running.iter_mut().enumerate() {
                 if let Poll::Ready(result) = attempt.future.as_mut().poll(context) {
-                    return Poll::Ready((at, result));
+                    return Poll::Ready((position, result));
                 }
             }
             Poll::Pending
         });
-        let ended = if untried.is_empty() { Some(any.await) } else { timeout_at(due_at, any).await.ok() };
-        match ended {
+        let ended_attempt = if untried_places.is_empty() {
+            Some(first_to_end.await)
+        } else {
+            timeout_at(next_due_at, first_to_end).await.ok()
+        };
+        match ended_attempt {
             // The newest attempt is slow. Start the next place, and let the running attempts continue.
-            None => is_due = true,
-            Some((at, Err(error))) => {
+            None => is_next_due = true,
+            Some((position, Err(error))) => {
                 // Only a failure of the newest attempt starts the next place early. An older one has a successor
                 // already.
-                is_due = at + 1 == running.len();
-                failed.push((running.remove(at).place, error));
+                is_next_due = position + 1 == running.len();
+                failures.push((running.remove(position).place, error));
             }
-            Some((at, Ok(value))) => {
-                places[running[at].place].record_success(running[at].started.elapsed());
+            Some((position, Ok(value))) => {
+                places[running[position].place].record_success(running[position].started.elapsed());
                 // Mark the failed and the overtaken places as unhealthy only now that another has delivered. If all
                 // fail, the request itself may be at fault.
-                let overtaken = running[..at].iter().map(|attempt| (attempt.place, None));
-                for (place, error) in failed.iter().map(|(place, error)| (*place, Some(error))).chain(overtaken) {
+                let overtaken = running[..position].iter().map(|attempt| (attempt.place, None));
+                for (place, error) in failures.iter().map(|(place, error)| (*place, Some(error))).chain(overtaken) {
                     if places[place].record_failure() {
                         on_outage(place, error);
                     }
