@@ -162,27 +162,32 @@ impl QueryEngine {
         row_filter: &RowFilter,
     ) -> Result<(Answer, Option<String>), QueryError> {
         let limits = self.limits;
-        let for_postgres = self.translator(sql, Rules::Postgres);
+        let translate_for_postgres = self.translator(sql, Rules::Postgres);
         let memory = self.memory.empty(RESULTS);
         let default_run =
             self.run(self.translator(sql, DEFAULT_RULES), row_filter, Arc::default(), move |statement, translation| {
                 let may_differ = translation.has_default_rules
-                    && for_postgres().ok().is_none_or(|other| other.differs_from(translation));
+                    && translate_for_postgres().ok().is_none_or(|other| other.differs_from(translation));
                 let mut fingerprint = Fingerprint::default();
                 let answer = collect(statement, translation, format, &limits, memory, |cell| fingerprint.add(cell))?;
                 Ok((answer, may_differ.then(|| fingerprint.finish())))
             });
-        let (answer, original) = default_run.await?;
-        // `original` is the fingerprint of the answer. It is set only if the other rules may return other rows.
-        let Some(original) = original else { return Ok((answer, None)) };
+        let (answer, default_fingerprint) = default_run.await?;
+        // The fingerprint is set only if the other rules may return other rows.
+        let Some(default_fingerprint) = default_fingerprint else { return Ok((answer, None)) };
         let warning = match self.fingerprint(sql, Rules::Postgres, row_filter).await {
-            Ok(other) if other == original => None,
+            Ok(postgres_fingerprint) if postgres_fingerprint == default_fingerprint => None,
             // If a second run under the default rules differs too, the data is changing, and the difference says
             // nothing about the rules.
-            Ok(_) if self.fingerprint(sql, DEFAULT_RULES, row_filter).await.is_ok_and(|again| again != original) => {
+            Ok(_)
+                if self
+                    .fingerprint(sql, DEFAULT_RULES, row_filter)
+                    .await
+                    .is_ok_and(|rerun| rerun != default_fingerprint) =>
+            {
                 None
             }
-            other => Some(comparison::warning(other.as_ref().err())),
+            postgres_run => Some(comparison::warning(postgres_run.as_ref().err())),
         };
         Ok((answer, warning))
     }
@@ -271,7 +276,7 @@ impl QueryEngine {
         let turn = self.turn(self.memory.user()).await?;
         let source = Arc::clone(&self.source);
         let limits = self.limits;
-        let idle = Arc::clone(&self.idle);
+        let idle_connections = Arc::clone(&self.idle);
         let row_filter = row_filter.clone();
         let files = self.files.clone();
         let outages = Arc::clone(&self.outages);
@@ -280,14 +285,14 @@ impl QueryEngine {
         let task = fluvial_runtime::spawn_blocking(move || {
             let _turn = turn;
             let translation = translate()?;
-            let values = ValueMemory::reserve(&translation.sql, limits.value_bytes, &memory)?;
-            let limits = Limits { value_bytes: values.limit, ..limits };
+            let value_memory = ValueMemory::reserve(&translation.sql, limits.value_bytes, &memory)?;
+            let limits = Limits { value_bytes: value_memory.limit, ..limits };
 
             // Reuse an idle connection that is restricted in the same way, or open one.
             let is_inlined = row_filter != RowFilter::All && translation.only_compares();
             let scope =
                 Scope { generation: source.generation(), row_filter, is_inlined, outages: outages.pending(&*source)? };
-            let connection = match idle.take(&scope) {
+            let connection = match idle_connections.take(&scope) {
                 Some(connection) => connection,
                 None => RestrictedConnection::open(&source.path(), &scope, files)?,
             };
@@ -299,9 +304,11 @@ impl QueryEngine {
                 is_explain = statement.is_explain() != 0;
                 read(&mut statement, &translation)
             });
-            let cause = connection.end();
+            let scan_error = connection.end();
             let result = result.map_err(|error| match error {
-                Failure::Sql(error) => cause.unwrap_or_else(|| connection.explain(&translation.sql, error, &limits)),
+                Failure::Sql(error) => {
+                    scan_error.unwrap_or_else(|| connection.explain(&translation.sql, error, &limits))
+                }
                 Failure::Query(error) => error,
             });
 
@@ -317,9 +324,9 @@ impl QueryEngine {
             );
             // The views that filter a user's rows have secret names. EXPLAIN reveals those and an error might, so such
             // a connection is not reused.
-            let has_shown_names = scope.has_own_views() && (is_explain || result.is_err());
-            if is_sound && !has_shown_names {
-                idle.put(scope, connection);
+            let may_have_shown_view_names = scope.has_own_views() && (is_explain || result.is_err());
+            if is_sound && !may_have_shown_view_names {
+                idle_connections.put(scope, connection);
             }
             result
         });
@@ -354,16 +361,16 @@ fn collect(
 ) -> Result<Answer, Failure> {
     let over_limit = |limit: String| Failure::Query(QueryError::Limit { limit });
     let columns = output::columns(statement, translation);
-    let width = columns.len();
+    let column_count = columns.len();
     let mut sink = output::sink(format, columns).map_err(Failure::Query)?;
-    let mut count = 0;
+    let mut row_count = 0;
     let mut rows = statement.raw_query();
     while let Some(row) = rows.next()? {
-        count += 1;
-        if count > limits.rows {
+        row_count += 1;
+        if row_count > limits.rows {
             return Err(over_limit(format!("more than {} rows; use LIMIT or an aggregate", limits.rows)));
         }
-        let cells = (0..width).map(|i| row.get_ref(i)).collect::<rusqlite::Result<Vec<_>>>()?;
+        let cells = (0..column_count).map(|i| row.get_ref(i)).collect::<rusqlite::Result<Vec<_>>>()?;
         cells.iter().copied().for_each(&mut observe);
         sink.row(&cells).map_err(Failure::Query)?;
         if sink.size() > limits.bytes {
@@ -377,7 +384,7 @@ fn collect(
     }
     let (mut bytes, media_type) = sink.finish().map_err(Failure::Query)?;
     bytes.shrink_to_fit();
-    Ok(Answer { bytes, media_type, rows: count })
+    Ok(Answer { bytes, media_type, rows: row_count })
 }
 
 #[cfg(test)]

@@ -46,21 +46,25 @@ impl OtherGrants {
         if !self.has_open {
             return Vec::from_iter(lacks_cluster.then(|| grants.refusal(namespace, &[])));
         }
-        let mut missing = grants.missing(namespace, &added_needs(info, object, old));
-        missing.truncate(MAX_NEEDS);
+        let mut missing_needs = grants.missing(namespace, &added_needs(info, object, old));
+        missing_needs.truncate(MAX_NEEDS);
         let mut warnings = Vec::new();
-        let only = format!("only the AccessGrant {OPEN} allows namespace {namespace} to");
-        if !missing.is_empty() {
-            let command = command(namespace, &missing);
-            warnings.push(format!("{only} use {}; an administrator grants it with `{command}`", listed(&missing)));
-        }
-        if lacks_cluster && !missing.iter().any(|need| matches!(need, Need::Cluster(_))) {
+        let only_open_grant_allows = format!("only the AccessGrant {OPEN} allows namespace {namespace} to");
+        if !missing_needs.is_empty() {
+            let command = command(namespace, &missing_needs);
             warnings.push(format!(
-                "{only} use a cluster; `fluvial delete accessgrant {OPEN} --dry-run` shows an administrator which to grant"
+                "{only_open_grant_allows} use {}; an administrator grants it with `{command}`",
+                listed(&missing_needs)
+            ));
+        }
+        if lacks_cluster && !missing_needs.iter().any(|need| matches!(need, Need::Cluster(_))) {
+            warnings.push(format!(
+                "{only_open_grant_allows} use a cluster; `fluvial delete accessgrant {OPEN} --dry-run` shows an \
+                 administrator which to grant"
             ));
         }
         if declares_site(object, old) && !grants.is_open_to(namespace) {
-            warnings.push(format!("{only} set `cloud` and `region`; without it, {DECLARED_SITE}"));
+            warnings.push(format!("{only_open_grant_allows} set `cloud` and `region`; without it, {DECLARED_SITE}"));
         }
         warnings
     }

@@ -35,39 +35,39 @@ fn is_running(info: &KindInfo, object: &Value) -> bool {
 /// Adds a warning to `response` for each operation, mount, rule or hook of `user` that still runs. Objects beyond
 /// `MAX_NAMED`, and those that the caller may not list, are only counted.
 pub async fn warn_of_work(objects: &Objects, extensions: &Extensions, user: &str, response: &mut Response) {
-    let mut lines = Vec::new();
-    let mut unnamed = 0;
-    let others = [DatasetMount::INFO, CopyRule::INFO, SourceHook::INFO];
-    for info in OPERATIONS.iter().chain(&others) {
+    let mut warnings = Vec::new();
+    let mut unnamed_count = 0;
+    let other_kinds = [DatasetMount::INFO, CopyRule::INFO, SourceHook::INFO];
+    for info in OPERATIONS.iter().chain(&other_kinds) {
         let warn_of_page = |page: Vec<KeyValue>| {
-            let all = page.iter().filter_map(|kv| serde_json::from_slice::<Value>(&kv.value).ok());
-            for object in
-                all.filter(|object| object["metadata"]["annotations"][CREATOR] == user && is_running(info, object))
+            let page_objects = page.iter().filter_map(|kv| serde_json::from_slice::<Value>(&kv.value).ok());
+            for object in page_objects
+                .filter(|object| object["metadata"]["annotations"][CREATOR] == user && is_running(info, object))
             {
                 let namespace = stored::meta(&object, "namespace");
                 let name = stored::meta(&object, "name");
                 let group = info.group;
                 let resource = info.plural;
-                let on = ActionTarget::Resource { group, resource, subresource: "", namespace, name: "" };
-                if lines.len() < MAX_NAMED && allowed(extensions, Verb::List, on, None).is_ok() {
+                let action_target = ActionTarget::Resource { group, resource, subresource: "", namespace, name: "" };
+                if warnings.len() < MAX_NAMED && allowed(extensions, Verb::List, action_target, None).is_ok() {
                     let kind = info.singular;
-                    lines.push(format!(
+                    warnings.push(format!(
                         "the user's {kind} {namespace}/{name} still runs; to end it: fluvial delete {kind} {name} -n {namespace}"
                     ));
                 } else {
-                    unnamed += 1;
+                    unnamed_count += 1;
                 }
             }
         };
         // A failed listing is a warning and not an error, because the revocation itself has succeeded.
         if let Err(error) = visit_all(&*objects.store, &info.prefix(), Consistency::Stale, warn_of_page).await {
-            lines.push(format!("the user's {} could not be listed: {error}", info.plural));
+            warnings.push(format!("the user's {} could not be listed: {error}", info.plural));
         }
     }
-    if unnamed > 0 {
-        lines.push(format!(
-            "{unnamed} more of the user's objects still run: see `creator` in the tables operations and mounts"
+    if unnamed_count > 0 {
+        warnings.push(format!(
+            "{unnamed_count} more of the user's objects still run: see `creator` in the tables operations and mounts"
         ));
     }
-    warn(response, &lines);
+    warn(response, &warnings);
 }

@@ -159,11 +159,11 @@ async fn answer(state: &ApiState, request: Request) -> Result<Response, ApiError
     // Serve discovery documents and access reviews, which concern no stored object.
     let may_discover = || allowed(&parts.extensions, Verb::Get, ActionTarget::Path(&path), None);
     let segments = path::segments(&path)?;
-    let texts: Vec<&str> = segments.iter().map(String::as_str).collect();
-    let (group, version, prefix_segments) = match texts.as_slice() {
+    let segment_texts: Vec<&str> = segments.iter().map(String::as_str).collect();
+    let (group, version, prefix_segments) = match segment_texts.as_slice() {
         ["apis", describing::definitions::GROUP, describing::definitions::VERSION, describing::definitions::PLURAL] => {
             may_discover()?;
-            return describe(&parts, &path, &texts);
+            return describe(&parts, &path, &segment_texts);
         }
         ["api", version, _, ..] => ("", *version, 2),
         ["apis", group, version, _, ..] => (*group, *version, 3),
@@ -172,13 +172,14 @@ async fn answer(state: &ApiState, request: Request) -> Result<Response, ApiError
             return describe(&parts, &path, other);
         }
     };
-    let rest = segments.get(prefix_segments..).unwrap_or_default();
-    if let Some(review) = describing::reviews::requested_review(group, version, &texts[prefix_segments..]) {
+    let resource_segments = segments.get(prefix_segments..).unwrap_or_default();
+    if let Some(review) = describing::reviews::requested_review(group, version, &segment_texts[prefix_segments..]) {
         return describing::reviews::answer(review, &parts, body, &state.memory).await;
     }
     // Find the object or collection and the verb. Only a caller who may use discovery learns that a path does not
     // exist.
-    let target = path::target(group, version, rest, &path).or_else(|error| may_discover().and(Err(error)))?;
+    let target =
+        path::target(group, version, resource_segments, &path).or_else(|error| may_discover().and(Err(error)))?;
     let options = Options::parse(parts.uri.query())?;
     let verb = verb(&parts.method, &target, &options)?;
     let name = target.name.as_deref().unwrap_or_default();
@@ -195,7 +196,7 @@ async fn answer(state: &ApiState, request: Request) -> Result<Response, ApiError
         }
     };
     tracing::debug!(verb = verb.as_str(), kind = target.kind.info.kind, name = ?target.name, "API call");
-    let recorded = verb.changes().then(|| state.recorded(&parts.extensions, verb, &target));
+    let recording_state = verb.changes().then(|| state.recorded(&parts.extensions, verb, &target));
     // The warning lists the Datasets that are deleted with the cluster, so build it before the removal begins.
     let removes_cluster = verb == Verb::Delete && admission::is::<fluvial_kinds::kinds::Cluster>(&target.kind.info);
     let warning = if removes_cluster {
@@ -203,7 +204,7 @@ async fn answer(state: &ApiState, request: Request) -> Result<Response, ApiError
     } else {
         None
     };
-    let mut response = act(recorded.as_ref().unwrap_or(state), &target, verb, &options, &parts, body).await?;
+    let mut response = act(recording_state.as_ref().unwrap_or(state), &target, verb, &options, &parts, body).await?;
     verbs::write::warn(&mut response, warning.as_slice());
     if verb.changes() && AuthorizationCache::holds(&target.kind.info.prefix()) {
         // The request has changed access rules. Wait until the cache has them, so that the caller's next request sees
@@ -219,15 +220,16 @@ async fn answer(state: &ApiState, request: Request) -> Result<Response, ApiError
     // After a user is deleted, warn of their running work and of the roles that are still bound to their name.
     if verb == Verb::Delete && admission::is::<fluvial_kinds::kinds::User>(&target.kind.info) {
         Box::pin(left_running::warn_of_work(&state.objects, &parts.extensions, name, &mut response)).await;
-        let roles = Box::pin(warnings::left_bindings::warnings(&state.objects, &parts.extensions, name)).await;
-        verbs::write::warn(&mut response, &roles);
+        let binding_warnings =
+            Box::pin(warnings::left_bindings::warnings(&state.objects, &parts.extensions, name)).await;
+        verbs::write::warn(&mut response, &binding_warnings);
     }
     Ok(response)
 }
 
 /// Maps an HTTP method and target to a verb.
 fn verb(method: &Method, target: &Target, options: &Options) -> Result<Verb, ApiError> {
-    let whole = target.part == Part::Whole;
+    let is_whole_object = target.part == Part::Whole;
     Ok(match (method, target.name.is_some()) {
         (&Method::GET, false) if options.flag("watch")? => Verb::Watch,
         (&Method::GET | &Method::HEAD, false) => Verb::List,
@@ -235,7 +237,7 @@ fn verb(method: &Method, target: &Target, options: &Options) -> Result<Verb, Api
         (&Method::POST, false) => Verb::Create,
         (&Method::PUT, true) => Verb::Update,
         (&Method::PATCH, true) => Verb::Patch,
-        (&Method::DELETE, true) if whole => Verb::Delete,
+        (&Method::DELETE, true) if is_whole_object => Verb::Delete,
         (&Method::DELETE, false) => Verb::DeleteCollection,
         _ => return Err(wrong_method(method, target.kind.info.plural)),
     })
@@ -276,7 +278,7 @@ fn describe(parts: &Parts, path: &str, segments: &[&str]) -> Result<Response, Ap
     if !matches!(*method, Method::GET | Method::HEAD) {
         return Err(wrong_method(method, path));
     }
-    let found = match segments {
+    let document = match segments {
         ["api"] => Some(describing::discovery::core_versions()),
         ["apis"] => Some(describing::discovery::group_list()),
         ["api", version] => describing::discovery::resource_list("", version),
@@ -300,6 +302,6 @@ fn describe(parts: &Parts, path: &str, segments: &[&str]) -> Result<Response, Ap
         ["openapi", "v3", "apis", group, version] => describing::openapi::document(group, version),
         _ => None,
     };
-    let found = found.ok_or_else(|| ApiError::NoSuchPath { path: printable(path) })?;
-    Ok(json_response(StatusCode::OK, &found))
+    let document = document.ok_or_else(|| ApiError::NoSuchPath { path: printable(path) })?;
+    Ok(json_response(StatusCode::OK, &document))
 }

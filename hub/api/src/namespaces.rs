@@ -109,21 +109,21 @@ impl Namespaces {
 
     /// Fills the cache from the store, and then keeps it up to date until a watch fails.
     async fn follow(&self, store: &dyn Store) -> Result<(), StoreError> {
-        let mut known = NamespaceCache::default();
+        let mut cache = NamespaceCache::default();
         let mut watches = Vec::new();
         for prefix in Grants::prefixes().into_iter().chain([Quota::INFO.prefix()]) {
-            let (listed, watch) = follow(store, &prefix).await?;
-            listed.iter().for_each(|kv| known.apply(&kv.key, false, Some(kv)));
+            let (entries, watch) = follow(store, &prefix).await?;
+            entries.iter().for_each(|kv| cache.apply(&kv.key, false, Some(kv)));
             watches.push(watch);
         }
-        *self.known.write().ignore_poison() = Some(known);
+        *self.known.write().ignore_poison() = Some(cache);
         loop {
             let events = select_all(watches.iter_mut().map(|watch| Box::pin(watch.next()))).await.0?;
             // `select_all` prefers the first watch that is ready, so rotate the list to keep a busy watch from starving
             // the others.
             watches.rotate_left(1);
-            if let Some(known) = self.known.write().ignore_poison().as_mut() {
-                events.iter().for_each(|event| known.apply(&event.key, event.previous.is_some(), event.value.as_ref()));
+            if let Some(cache) = self.known.write().ignore_poison().as_mut() {
+                events.iter().for_each(|event| cache.apply(&event.key, event.previous.is_some(), event.value.as_ref()));
             }
         }
     }

@@ -50,24 +50,25 @@ pub async fn query(
     bytes: body::Received,
     row_filter: &RowFilter,
 ) -> Result<Response, ApiError> {
-    let value = body::parse(&bytes, BodyFormat::of(&content_type(&request.headers))?, false)?;
+    let is_secret = false;
+    let value = body::parse(&bytes, BodyFormat::of(&content_type(&request.headers))?, is_secret)?;
     // Release a large body's permit before the statement waits for a connection.
     let _memory = bytes.into_reservation();
-    let question: QueryRequest = serde_json::from_value(value)
+    let query_request: QueryRequest = serde_json::from_value(value)
         .map_err(|error| ApiError::BadRequest(format!("the body is not a valid query: {error}")))?;
-    if question.consistency == Freshness::Linearizable {
+    if query_request.consistency == Freshness::Linearizable {
         // A linearizable read makes sure that this replica has applied every acknowledged write.
         state.objects.store.get("/registry", fluvial_raft::Consistency::Linearizable).await?;
     }
     let catalog = state.catalog.for_user(state.memory.clone());
     // These options are query parameters, because earlier hubs would refuse unknown fields in the body.
-    let is_asked = |option| request.uri.query().unwrap_or_default().split('&').any(|pair| pair == option);
-    let (answer, warning) = if is_asked("rules=postgresql") {
-        (catalog.query_with(Rules::Postgres, &question.sql, question.format, row_filter).await?, None)
-    } else if is_asked("compare=true") {
-        catalog.query_and_compare(&question.sql, question.format, row_filter).await?
+    let has_option = |option| request.uri.query().unwrap_or_default().split('&').any(|pair| pair == option);
+    let (answer, warning) = if has_option("rules=postgresql") {
+        (catalog.query_with(Rules::Postgres, &query_request.sql, query_request.format, row_filter).await?, None)
+    } else if has_option("compare=true") {
+        catalog.query_and_compare(&query_request.sql, query_request.format, row_filter).await?
     } else {
-        (catalog.query(&question.sql, question.format, row_filter).await?, None)
+        (catalog.query(&query_request.sql, query_request.format, row_filter).await?, None)
     };
     let mut response = Response::new(Body::from(answer.bytes));
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(answer.media_type));

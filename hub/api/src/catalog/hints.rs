@@ -19,11 +19,11 @@ pub(super) fn hint(sql: &str, message: &str) -> Option<String> {
         );
     }
     let words = || sql.split(|c: char| !c.is_alphanumeric() && c != '_');
-    let columns = |table: &Table| {
+    let list_columns = |table: &Table| {
         let names: Vec<&str> = table.columns.iter().map(|column| column.name).collect();
         format!("{} has {}", table.name, names.join(", "))
     };
-    let named: Vec<String> =
-        TABLES.iter().filter(|table| words().any(|word| word == table.name)).map(columns).collect();
-    (message.starts_with("no such column") && !named.is_empty()).then(|| named.join("; "))
+    let column_lists: Vec<String> =
+        TABLES.iter().filter(|table| words().any(|word| word == table.name)).map(list_columns).collect();
+    (message.starts_with("no such column") && !column_lists.is_empty()).then(|| column_lists.join("; "))
 }

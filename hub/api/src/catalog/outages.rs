@@ -35,10 +35,10 @@ pub(super) struct Outages(Mutex<Option<(u64, Connection)>>);
 impl Outages {
     /// Lists the pending outages. Blocks the thread briefly.
     pub(super) fn pending(&self, source: &dyn CatalogSource) -> Result<Vec<PendingOutage>, QueryError> {
-        let mut cached = self.0.locked();
+        let mut cached_connection = self.0.locked();
         let generation = source.generation();
-        let mut read = || {
-            let connection = match cached.take() {
+        let mut read_outages = || {
+            let connection = match cached_connection.take() {
                 Some((cached_generation, connection)) if cached_generation == generation => connection,
                 _ => open(&source.path())?,
             };
@@ -46,10 +46,10 @@ impl Outages {
                 Ok(PendingOutage { storage: row.get(0)?, message: row.get(1)?, since: row.get(2)? })
             };
             let outages = connection.prepare_cached(PENDING)?.query_map([], outage)?.collect::<Result<_, _>>()?;
-            *cached = Some((generation, connection));
+            *cached_connection = Some((generation, connection));
             Ok(outages)
         };
-        read().map_err(|error| QueryError::Open { path: source.path(), source: error })
+        read_outages().map_err(|error| QueryError::Open { path: source.path(), source: error })
     }
 }
 
@@ -71,22 +71,22 @@ pub(super) fn create_table(connection: &Connection, name: &str, outages: &[Pendi
 /// `None` if the column does not depend on outages.
 pub(super) fn column(table: &str, column: &str, outages: &str) -> Option<String> {
     let is_down = |row: &str| format!("{row}.storage IN (SELECT storage FROM {outages})");
-    let of_outage =
+    let stored_or_outage_field =
         |field: &str| format!("coalesce(t.{column}, (SELECT {field} FROM {outages} o WHERE o.storage = t.storage))");
 
-    // SQL fragments for the copies whose stored rows still say `Ready` although their Storage is down. The `lost`
-    // fragments narrow these to the current copies of the dataset `t`.
-    let still_counted = format!(
+    // SQL fragments for the copies whose stored rows still say `Ready` although their Storage is down. The second
+    // narrows them to the current copies of the dataset `t`.
+    let from_unreachable_copies = format!(
         "FROM main.fv_row_copies c WHERE c.namespace = t.namespace AND +c.state = 'Ready' AND {}",
         is_down("c")
     );
-    let lost = format!("{still_counted} AND c.dataset = t.name AND c.current");
-    let lost_places = format!("(SELECT count(DISTINCT c.storage || ' ' || c.uri) {lost})");
+    let from_lost_copies = format!("{from_unreachable_copies} AND c.dataset = t.name AND c.current");
+    let lost_places = format!("(SELECT count(DISTINCT c.storage || ' ' || c.uri) {from_lost_copies})");
     // After a cutover, one of the locations that hold the dataset has become its source, so it does not count as a
     // copy.
     let is_copy =
         "c.uri NOT IN (SELECT s.uri FROM main.fv_row_sources s WHERE s.namespace = t.namespace AND s.dataset = t.name)";
-    let lost_copies = format!("(SELECT count(DISTINCT c.storage || ' ' || c.uri) {lost} AND {is_copy})");
+    let lost_copies = format!("(SELECT count(DISTINCT c.storage || ' ' || c.uri) {from_lost_copies} AND {is_copy})");
 
     // The outage puts a dataset at risk if fewer copies remain than it wants. If it wants no particular number, it is
     // at risk when at most one location remains.
@@ -100,19 +100,21 @@ pub(super) fn column(table: &str, column: &str, outages: &str) -> Option<String>
                 is_down("t")
             )
         }
-        ("copies", "absent_since") => of_outage("since"),
-        ("copies", "problem") => of_outage("message"),
+        ("copies", "absent_since") => stored_or_outage_field("since"),
+        ("copies", "problem") => stored_or_outage_field("message"),
         ("datasets", "places") => format!("max(0, t.places - {lost_places})"),
         ("datasets", "copies") => format!("max(0, t.copies - {lost_copies})"),
         ("datasets", "at_risk") => format!("t.at_risk OR ({has_new_risk})"),
         ("datasets", "risk") => {
             format!(
-                "coalesce(t.risk, iif({has_new_risk}, (SELECT 'the copy in ' || c.storage || ' is unreachable' {lost}), NULL))"
+                "coalesce(t.risk, iif({has_new_risk}, (SELECT 'the copy in ' || c.storage || ' is unreachable' \
+                 {from_lost_copies}), NULL))"
             )
         }
         ("copy_rules", "protected") => {
             format!(
-                "max(0, t.protected - (SELECT count(DISTINCT c.dataset) {still_counted} AND c.rule = t.name AND c.current))"
+                "max(0, t.protected - (SELECT count(DISTINCT c.dataset) {from_unreachable_copies} \
+                 AND c.rule = t.name AND c.current))"
             )
         }
         _ => return None,

@@ -28,21 +28,25 @@ pub struct Column {
 
 /// Describes the result columns of a statement. A repeated name is made unique with a suffix: `a`, `a_2`, `a_3`.
 pub fn columns(statement: &Statement<'_>, translation: &Translation) -> Vec<Column> {
-    let mut taken = BTreeSet::new();
+    let mut used_names = BTreeSet::new();
     let mut columns = Vec::new();
     for column in statement.columns() {
-        let written = column.name();
+        let original_name = column.name();
         let name = (1..)
-            .map(|n| if n == 1 { written.to_owned() } else { format!("{written}_{n}") })
-            .find(|name| !taken.contains(name))
+            .map(|n| if n == 1 { original_name.to_owned() } else { format!("{original_name}_{n}") })
+            .find(|name| !used_names.contains(name))
             .unwrap_or_default();
-        taken.insert(name.clone());
-        let declared = column.decl_type().and_then(ColumnType::from_declared).map(|kind| match kind {
+        used_names.insert(name.clone());
+        let declared_type = column.decl_type().and_then(ColumnType::from_declared).map(|kind| match kind {
             ColumnType::Text | ColumnType::Time => DataType::Utf8,
             ColumnType::Integer => DataType::Int64,
             ColumnType::Real => DataType::Float64,
         });
-        columns.push(Column { name, declared, logical: translation.logical_type(columns.len(), written) });
+        columns.push(Column {
+            name,
+            declared: declared_type,
+            logical: translation.logical_type(columns.len(), original_name),
+        });
     }
     columns
 }
@@ -248,7 +252,8 @@ impl Sink for ArrowSink {
     }
 
     fn finish(self: Box<Self>) -> Result<(Vec<u8>, &'static str), QueryError> {
-        let encode = |source: arrow_schema::ArrowError| QueryError::Encode { format: "arrow", source: source.into() };
+        let encode_error =
+            |source: arrow_schema::ArrowError| QueryError::Encode { format: "arrow", source: source.into() };
         let mut fields = Vec::new();
         let mut arrays = Vec::new();
         for (column, cells) in self.columns.into_iter().zip(self.cells) {
@@ -257,36 +262,36 @@ impl Sink for ArrowSink {
             arrays.push(array);
         }
         let schema = Arc::new(Schema::new(fields));
-        let batch = RecordBatch::try_new(Arc::clone(&schema), arrays).map_err(encode)?;
-        let mut writer = StreamWriter::try_new(Vec::new(), &schema).map_err(encode)?;
-        writer.write(&batch).map_err(encode)?;
-        let bytes = writer.into_inner().map_err(encode)?;
+        let batch = RecordBatch::try_new(Arc::clone(&schema), arrays).map_err(encode_error)?;
+        let mut writer = StreamWriter::try_new(Vec::new(), &schema).map_err(encode_error)?;
+        writer.write(&batch).map_err(encode_error)?;
+        let bytes = writer.into_inner().map_err(encode_error)?;
         Ok((bytes, "application/vnd.apache.arrow.stream"))
     }
 }
 
 /// Builds an Arrow array of the narrowest type that holds every value. A column with only nulls gets its declared type.
-fn array(declared: Option<&DataType>, cells: Vec<Cell>) -> ArrayRef {
+fn array(declared_type: Option<&DataType>, cells: Vec<Cell>) -> ArrayRef {
     let has_text = cells.iter().any(|cell| matches!(cell, Cell::Text(_)));
     let has_real = cells.iter().any(|cell| matches!(cell, Cell::Real(_)));
     let has_integer = cells.iter().any(|cell| matches!(cell, Cell::Integer(_)));
-    let kind = match (has_text, has_real, has_integer) {
+    let data_type = match (has_text, has_real, has_integer) {
         (true, _, _) => DataType::Utf8,
         (false, true, _) => DataType::Float64,
-        (false, false, true) if declared == Some(&DataType::Float64) => DataType::Float64,
+        (false, false, true) if declared_type == Some(&DataType::Float64) => DataType::Float64,
         (false, false, true) => DataType::Int64,
-        (false, false, false) => declared.cloned().unwrap_or(DataType::Utf8),
+        (false, false, false) => declared_type.cloned().unwrap_or(DataType::Utf8),
     };
-    let integer = |cell: &Cell| if let Cell::Integer(number) = cell { Some(*number) } else { None };
+    let as_integer = |cell: &Cell| if let Cell::Integer(number) = cell { Some(*number) } else { None };
     #[allow(clippy::cast_precision_loss, reason = "a column of integers and reals has type real, as in SQL")]
-    let real = |cell: &Cell| match cell {
+    let as_real = |cell: &Cell| match cell {
         Cell::Integer(number) => Some(*number as f64),
         Cell::Real(number) => Some(*number),
         Cell::Null | Cell::Text(_) => None,
     };
-    match kind {
-        DataType::Int64 => Arc::new(cells.iter().map(integer).collect::<Int64Array>()),
-        DataType::Float64 => Arc::new(cells.iter().map(real).collect::<Float64Array>()),
+    match data_type {
+        DataType::Int64 => Arc::new(cells.iter().map(as_integer).collect::<Int64Array>()),
+        DataType::Float64 => Arc::new(cells.iter().map(as_real).collect::<Float64Array>()),
         _ => Arc::new(
             cells
                 .into_iter()

@@ -345,9 +345,9 @@ fn problem(context: &AuthContext<'_>, filter_views: Option<&FilterViews>) -> Opt
             (!is_allowed).then(|| format!("it reads {table_name}.{column_name}"))
         }
         AuthAction::Function { function_name } => {
-            let known = function_name.starts_with(functions::PREFIX)
-                || FUNCTIONS.iter().any(|known| known.eq_ignore_ascii_case(function_name));
-            (!known).then(|| format!("it calls {function_name}()"))
+            let is_allowed_function = function_name.starts_with(functions::PREFIX)
+                || FUNCTIONS.iter().any(|name| name.eq_ignore_ascii_case(function_name));
+            (!is_allowed_function).then(|| format!("it calls {function_name}()"))
         }
         AuthAction::Pragma { pragma_name, .. } => Some(format!("PRAGMA {pragma_name}")),
         AuthAction::Attach { .. } | AuthAction::Detach { .. } => Some("ATTACH or DETACH".into()),

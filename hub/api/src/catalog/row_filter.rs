@@ -65,23 +65,23 @@ impl RowFilter {
     /// Computes from a caller's permissions which rows they may see. An anonymous caller sees none, and a member of
     /// `system:masters` sees all.
     pub fn of(rights: &AuthorizationCache, caller: &Caller) -> Self {
-        let Some(who) = caller.user_info() else { return Self::Some(Visible::default()) };
-        if who.is_master() {
+        let Some(user) = caller.user_info() else { return Self::Some(Visible::default()) };
+        if user.is_master() {
             return Self::All;
         }
         let policy = rights.policy();
         let reach = |verb: Verb, rows: &Rows, subresource| {
-            policy.reach(who, verb.as_str(), rows.group, rows.resource, subresource)
+            policy.reach(user, verb.as_str(), rows.group, rows.resource, subresource)
         };
         let mut objects = BTreeMap::new();
         for rows in TABLES.iter().flat_map(|table| table.rows) {
             objects.entry((rows.group, rows.resource)).or_insert_with(|| {
-                let listable = reach(Verb::List, rows, "");
-                let gettable = reach(Verb::Get, rows, "");
+                let list_reach = reach(Verb::List, rows, "");
+                let get_reach = reach(Verb::Get, rows, "");
                 // A caller sees the objects in a scope that they may `list`, and those that they may `get` by name. A
                 // `get` on all objects does not count, because it does not include the right to learn their names.
-                let named = gettable.entries().filter(|(_, name)| !name.is_empty());
-                let entries = listable.entries().filter(|(_, name)| name.is_empty()).chain(named);
+                let named_entries = get_reach.entries().filter(|(_, name)| !name.is_empty());
+                let entries = list_reach.entries().filter(|(_, name)| name.is_empty()).chain(named_entries);
                 // Cluster-scoped rows require a cluster-wide binding.
                 entries.filter(|(namespace, _)| rows.is_namespaced || namespace.is_empty()).collect::<Reach>()
             });
@@ -95,15 +95,17 @@ impl RowFilter {
 
     /// Whether this filter shows every row that `other` shows.
     pub fn covers(&self, other: &Self) -> bool {
-        let Self::Some(own) = self else { return true };
+        let Self::Some(own_rows) = self else { return true };
         let everything = Visible::everything();
-        let other = if let Self::Some(visible) = other { visible } else { &everything };
-        let covers = |own: Option<&Reach>, other: &Reach| {
-            other.entries().all(|(namespace, name)| own.is_some_and(|own| own.contains(namespace, name)))
+        let other_rows = if let Self::Some(visible) = other { visible } else { &everything };
+        let covers = |own_reach: Option<&Reach>, other_reach: &Reach| {
+            other_reach
+                .entries()
+                .all(|(namespace, name)| own_reach.is_some_and(|reach| reach.contains(namespace, name)))
         };
-        covers(Some(&own.trees), &other.trees)
-            && covers(Some(&own.files), &other.files)
-            && other.objects.iter().all(|(resource, reach)| covers(own.objects.get(resource), reach))
+        covers(Some(&own_rows.trees), &other_rows.trees)
+            && covers(Some(&own_rows.files), &other_rows.files)
+            && other_rows.objects.iter().all(|(resource, reach)| covers(own_rows.objects.get(resource), reach))
     }
 
     /// Whether the caller sees a dataset.
@@ -150,9 +152,9 @@ impl FilterViews {
         };
         let views =
             Self { secret: format!("fv_{}_", hex(rand::random())), is_inlined, has_outages: !outages.is_empty() };
-        let seen = views.seen();
+        let rights_table = views.seen();
         connection.execute_batch(&format!(
-            "BEGIN; CREATE TEMP TABLE {seen} (resource TEXT, namespace TEXT, name TEXT, \
+            "BEGIN; CREATE TEMP TABLE {rights_table} (resource TEXT, namespace TEXT, name TEXT, \
              PRIMARY KEY (resource, namespace, name)) WITHOUT ROWID"
         ))?;
         if views.has_outages {
@@ -160,7 +162,7 @@ impl FilterViews {
         }
 
         // Store the caller's rights, which the views' conditions look up.
-        let mut insert = connection.prepare(&format!("INSERT INTO {seen} VALUES (?1 || '/' || ?2, ?3, ?4)"))?;
+        let mut insert = connection.prepare(&format!("INSERT INTO {rights_table} VALUES (?1 || '/' || ?2, ?3, ?4)"))?;
         for ((group, resource), reach) in &visible.objects {
             for (namespace, name) in reach.entries() {
                 insert.execute([*group, *resource, namespace, name])?;
@@ -168,11 +170,12 @@ impl FilterViews {
         }
         for table in TABLES.iter().filter(|table| table.stored) {
             let name = table.name;
-            let hidden = views.hidden(table.name);
-            let rows = views.visible_rows(table, visible);
-            let shown = table.view_of(&hidden);
-            connection
-                .execute_batch(&format!("CREATE TEMP VIEW {hidden} AS {rows}; CREATE TEMP VIEW {name} AS {shown}"))?;
+            let hidden_view = views.hidden(table.name);
+            let hidden_query = views.visible_rows(table, visible);
+            let public_query = table.view_of(&hidden_view);
+            connection.execute_batch(&format!(
+                "CREATE TEMP VIEW {hidden_view} AS {hidden_query}; CREATE TEMP VIEW {name} AS {public_query}"
+            ))?;
         }
         connection.execute_batch("COMMIT")?;
         Ok(views)
@@ -181,7 +184,7 @@ impl FilterViews {
     /// The query of a table's hidden view, which selects only the rows that the caller may see.
     fn visible_rows(&self, table: &Table, visible: &Visible) -> String {
         // Select each column as stored, except those that depend on a pending outage or on the caller's rights.
-        let shown = |Column { name, kind, .. }: &Column| {
+        let column_sql = |Column { name, kind, .. }: &Column| {
             match self.has_outages.then(|| outages::column(table.name, name, &self.outages())).flatten() {
                 // The cast gives the computed value the stored column's affinity, so that SQLite compares it in the
                 // same way.
@@ -190,19 +193,19 @@ impl FilterViews {
                 None => format!("\"{name}\""),
             }
         };
-        let columns: Vec<String> = table.columns.iter().map(shown).collect();
+        let columns: Vec<String> = table.columns.iter().map(column_sql).collect();
         let select = format!("SELECT {} FROM main.fv_row_{} t", columns.join(", "), table.name);
-        // `always` is true for every row, but reads a column. Without it, `count(*)` would read no column, and the
+        // `always_true` is true for every row, but reads a column. Without it, `count(*)` would read no column, and the
         // authorizer would see only the table and not the view that accesses it.
-        let always = format!("(t.\"{0}\" IS NULL OR t.\"{0}\" IS NOT NULL)", table.columns[0].name);
+        let always_true = format!("(t.\"{0}\" IS NULL OR t.\"{0}\" IS NOT NULL)", table.columns[0].name);
         if table.rows.iter().all(|rows| visible.objects(rows).is_some_and(|reach| reach.contains("", ""))) {
-            return format!("{select} WHERE {always}");
+            return format!("{select} WHERE {always_true}");
         }
         let reaches = table.rows.iter().filter_map(|rows| Some((rows, visible.objects(rows)?)));
         let conditions: Vec<String> = reaches.flat_map(|(rows, reach)| self.conditions(rows, reach)).collect();
         let condition = if conditions.is_empty() { "0".to_owned() } else { conditions.join(" OR ") };
         if self.is_inlined && !conditions.is_empty() {
-            return format!("{select} WHERE ({condition}) AND {always}");
+            return format!("{select} WHERE ({condition}) AND {always_true}");
         }
         // Materialize the visible rows, so that SQLite never evaluates the caller's expressions on a hidden row.
         format!("WITH {0} AS MATERIALIZED ({select} WHERE {condition}) SELECT * FROM {0}", self.hidden(table.name))
@@ -211,7 +214,7 @@ impl FilterViews {
     /// Returns the SQL conditions that select the rows in `reach`, one for each form of permission that it has: on all
     /// objects, on a namespace, on a name, or on a name in a namespace.
     fn conditions(&self, rows: &Rows, reach: &Reach) -> Vec<String> {
-        let rights = format!("FROM {} WHERE resource = '{}/{}'", self.seen(), rows.group, rows.resource);
+        let from_rights = format!("FROM {} WHERE resource = '{}/{}'", self.seen(), rows.group, rows.resource);
 
         // A form is the pair (names a namespace, names an object).
         let forms: BTreeSet<_> =
@@ -219,9 +222,9 @@ impl FilterViews {
         let condition = |form| {
             let objects = match form {
                 (false, false) => "1".to_owned(),
-                (true, false) => format!("namespace IN (SELECT namespace {rights} AND name = '')"),
-                (false, true) => format!("{} IN (SELECT name {rights} AND namespace = '')", rows.name_column?),
-                (true, true) => format!("(namespace, {}) IN (SELECT namespace, name {rights})", rows.name_column?),
+                (true, false) => format!("namespace IN (SELECT namespace {from_rights} AND name = '')"),
+                (false, true) => format!("{} IN (SELECT name {from_rights} AND namespace = '')", rows.name_column?),
+                (true, true) => format!("(namespace, {}) IN (SELECT namespace, name {from_rights})", rows.name_column?),
             };
             Some(format!("({} AND {objects})", rows.condition.unwrap_or("1")))
         };
@@ -259,7 +262,7 @@ impl FilterViews {
     /// The authorizer's decision on reading `column` of `table`. `accessor` is the view that reads it, if any, and
     /// `in_main` says whether the table is in the catalog's own database.
     pub(super) fn may_read(&self, accessor: Option<&str>, in_main: bool, table: &str, column: &str) -> bool {
-        let public_table = |name: &str| TABLES.iter().find(|known| known.name == name);
+        let public_table = |name: &str| TABLES.iter().find(|table| table.name == name);
         let filtered_table = accessor.and_then(|accessor| accessor.strip_prefix(&self.secret)).and_then(public_table);
         if filtered_table.is_some() {
             // The accessor has a secret name, so its query comes from this file or from `outages`, not from the caller.
@@ -278,10 +281,12 @@ impl FilterViews {
         }
         match public_table(table) {
             // The tables that are computed from manifests filter their rows themselves.
-            Some(known) if !known.stored => true,
+            Some(definition) if !definition.stored => true,
             // Outside the main database, a public name is the filtering view. Inside it, the name is the unfiltered
             // view, which is refused below.
-            Some(known) if !in_main => column.is_empty() || known.columns.iter().any(|one| one.name == column),
+            Some(definition) if !in_main => {
+                column.is_empty() || definition.columns.iter().any(|declared_column| declared_column.name == column)
+            }
             // A count over a subquery or CTE reads no column.
             None => column.is_empty(),
             Some(_) => false,

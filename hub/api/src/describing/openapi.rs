@@ -216,11 +216,11 @@ fn parameters(verb: &str) -> Vec<Value> {
 
 /// The OpenAPI operation for `verb` on a kind, with its parameters, response and request body.
 fn operation(info: &KindInfo, verb: &str) -> Value {
-    let reference = json!({ "$ref": format!("#/components/schemas/{}", schema_name(info)) });
-    let returned = match verb {
+    let object_schema = json!({ "$ref": format!("#/components/schemas/{}", schema_name(info)) });
+    let response_schema = match verb {
         "list" => json!({ "$ref": format!("#/components/schemas/{}List", schema_name(info)) }),
         "delete" | "deletecollection" => json!({ "type": "object" }),
-        _ => reference.clone(),
+        _ => object_schema.clone(),
     };
     // Kubernetes' own documents name these two actions after their HTTP methods.
     let action = match verb {
@@ -232,13 +232,15 @@ fn operation(info: &KindInfo, verb: &str) -> Value {
         "description": format!("{verb} {}", info.plural),
         "operationId": format!("{verb}{}{}", info.group.replace('.', "-"), info.kind),
         "parameters": parameters(verb),
-        "responses": { "200": { "description": "OK", "content": { "application/json": { "schema": returned } } } },
+        "responses": {
+            "200": { "description": "OK", "content": { "application/json": { "schema": response_schema } } },
+        },
         "x-kubernetes-action": action,
         "x-kubernetes-group-version-kind": gvk(info, info.kind),
     });
     let content = match verb {
         "create" | "update" => {
-            json!({ "application/json": { "schema": reference }, "application/yaml": { "schema": reference } })
+            json!({ "application/json": { "schema": object_schema }, "application/yaml": { "schema": object_schema } })
         }
         "patch" => json!({
             "application/apply-patch+yaml": { "schema": { "type": "object" } },
@@ -254,21 +256,21 @@ fn operation(info: &KindInfo, verb: &str) -> Value {
 /// Adds the OpenAPI paths of a kind: its collection, its objects and their status.
 fn add_paths(info: &KindInfo, paths: &mut Map<String, Value>) {
     let base = format!("/{}", path_of(info.group, info.version));
-    let collection = match info.scope {
+    let collection_path = match info.scope {
         Scope::Namespaced => format!("{base}/namespaces/{{namespace}}/{}", info.plural),
         Scope::Cluster => format!("{base}/{}", info.plural),
     };
     let path_parameter = |name: &str| json!({ "name": name, "in": "path", "required": true, "schema": { "type": "string", "uniqueItems": true } });
 
     // Listing and getting work for every kind. A namespaced kind can also be listed across all namespaces.
-    let mut common = Vec::new();
+    let mut path_parameters = Vec::new();
     if info.scope == Scope::Namespaced {
-        common.push(path_parameter("namespace"));
+        path_parameters.push(path_parameter("namespace"));
         paths.insert(format!("{base}/{}", info.plural), json!({ "get": operation(info, "list") }));
     }
-    let mut on_collection = json!({ "get": operation(info, "list"), "parameters": common });
-    common.push(path_parameter("name"));
-    let mut on_object = json!({ "get": operation(info, "get"), "parameters": common });
+    let mut collection_item = json!({ "get": operation(info, "list"), "parameters": path_parameters });
+    path_parameters.push(path_parameter("name"));
+    let mut object_item = json!({ "get": operation(info, "get"), "parameters": path_parameters });
 
     // Add the writing verbs that this kind supports.
     for (verb, method, is_on_collection) in [
@@ -279,18 +281,18 @@ fn add_paths(info: &KindInfo, paths: &mut Map<String, Value>) {
         ("delete", "delete", false),
     ] {
         if verbs(info).contains(&verb) {
-            let path_item = if is_on_collection { &mut on_collection } else { &mut on_object };
+            let path_item = if is_on_collection { &mut collection_item } else { &mut object_item };
             path_item[method] = operation(info, verb);
         }
     }
-    paths.insert(collection.clone(), on_collection);
-    paths.insert(format!("{collection}/{{name}}"), on_object);
+    paths.insert(collection_path.clone(), collection_item);
+    paths.insert(format!("{collection_path}/{{name}}"), object_item);
     if info.status {
-        let on_status = json!({
+        let status_item = json!({
             "get": operation(info, "get"), "put": operation(info, "update"), "patch": operation(info, "patch"),
-            "parameters": common,
+            "parameters": path_parameters,
         });
-        paths.insert(format!("{collection}/{{name}}/status"), on_status);
+        paths.insert(format!("{collection_path}/{{name}}/status"), status_item);
     }
 }
 

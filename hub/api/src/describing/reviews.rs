@@ -105,8 +105,8 @@ pub async fn answer(review: Review<'_>, parts: &Parts, body: Body, memory: &Acco
         return Err(wrong_method(&parts.method, resource));
     }
     let namespace = if let Review::LocalAccess { namespace } = review { namespace } else { "" };
-    let on = ActionTarget::Resource { group, resource, subresource: "", namespace, name: "" };
-    allowed(&parts.extensions, Verb::Create, on, None)?;
+    let action_target = ActionTarget::Resource { group, resource, subresource: "", namespace, name: "" };
+    allowed(&parts.extensions, Verb::Create, action_target, None)?;
 
     // Parse the body, which may be protobuf or a text format.
     let bytes = body::read_document(body, &parts.headers, memory).await?;
@@ -115,7 +115,8 @@ pub async fn answer(review: Review<'_>, parts: &Parts, body: Body, memory: &Acco
         let malformed = || ApiError::BadRequest(format!("the body is not a valid protobuf encoding of a {kind}"));
         protobuf::parse_review(kind, &bytes).ok_or_else(malformed)?
     } else {
-        body::parse(&bytes, BodyFormat::of(&media_type)?, false)?
+        let is_secret = false;
+        body::parse(&bytes, BodyFormat::of(&media_type)?, is_secret)?
     };
     if !object.is_object() {
         return Err(ApiError::BadRequest(format!("the body is not a valid {kind}: expected an object")));
@@ -135,8 +136,8 @@ pub async fn answer(review: Review<'_>, parts: &Parts, body: Body, memory: &Acco
                     "spec.user or spec.groups must specify who the review is about".into(),
                 ));
             }
-            let who = UserInfo { user: &spec.user, groups: &spec.groups };
-            access_status(&rights, who, &spec, (!namespace.is_empty()).then_some(namespace))?
+            let reviewed_user = UserInfo { user: &spec.user, groups: &spec.groups };
+            access_status(&rights, reviewed_user, &spec, (!namespace.is_empty()).then_some(namespace))?
         }
         Review::SelfRules => rules(&rights, caller_info, &spec.namespace),
         Review::Myself => {
@@ -153,19 +154,19 @@ pub async fn answer(review: Review<'_>, parts: &Parts, body: Body, memory: &Acco
     Ok(json_response(StatusCode::CREATED, &object))
 }
 
-/// Decides whether `who` may perform the action in `spec`, and returns the status of the access review. If `inside` is
-/// given, the action must be in that namespace.
+/// Decides whether `who` may perform the action in `spec`, and returns the status of the access review. If
+/// `required_namespace` is given, the action must be in that namespace.
 fn access_status(
     rights: &AuthorizationCache,
     who: UserInfo<'_>,
     spec: &Spec,
-    inside: Option<&str>,
+    required_namespace: Option<&str>,
 ) -> Result<Value, ApiError> {
-    let bad = |message: &str| Err(ApiError::BadRequest(message.to_owned()));
+    let bad_request = |message: &str| Err(ApiError::BadRequest(message.to_owned()));
     let action = match (&spec.resource_attributes, &spec.non_resource_attributes) {
         (Some(attributes), None) => {
-            if inside.is_some_and(|namespace| attributes.namespace != namespace) {
-                return bad("spec.resourceAttributes.namespace must be the namespace of the review");
+            if required_namespace.is_some_and(|namespace| attributes.namespace != namespace) {
+                return bad_request("spec.resourceAttributes.namespace must be the namespace of the review");
             }
             let on = ActionTarget::Resource {
                 group: &attributes.group,
@@ -176,10 +177,10 @@ fn access_status(
             };
             Action { verb: &attributes.verb, on }
         }
-        (None, Some(attributes)) if inside.is_none() => {
+        (None, Some(attributes)) if required_namespace.is_none() => {
             Action { verb: &attributes.verb, on: ActionTarget::Path(&attributes.path) }
         }
-        _ => return bad("exactly one of spec.resourceAttributes and spec.nonResourceAttributes must be given"),
+        _ => return bad_request("exactly one of spec.resourceAttributes and spec.nonResourceAttributes must be given"),
     };
     Ok(match rights.policy().decide(who, action) {
         Ok(Allowed::Master) => json!({ "allowed": true, "reason": "by the group system:masters" }),
@@ -197,7 +198,7 @@ fn access_status(
 /// rules.
 fn rules(rights: &AuthorizationCache, who: UserInfo<'_>, namespace: &str) -> Value {
     let policy = rights.policy();
-    let everything = [
+    let wildcard_rules = [
         PolicyRule {
             verbs: vec!["*".into()],
             api_groups: vec!["*".into()],
@@ -206,11 +207,11 @@ fn rules(rights: &AuthorizationCache, who: UserInfo<'_>, namespace: &str) -> Val
         },
         PolicyRule { verbs: vec!["*".into()], non_resource_urls: vec!["*".into()], ..PolicyRule::default() },
     ];
-    let mut all: Vec<&PolicyRule> = policy.rules(who, namespace).collect();
+    let mut user_rules: Vec<&PolicyRule> = policy.rules(who, namespace).collect();
     if who.is_master() {
-        all.extend(&everything);
+        user_rules.extend(&wildcard_rules);
     }
-    let (of_paths, of_resources): (Vec<&PolicyRule>, Vec<&PolicyRule>) =
-        all.into_iter().partition(|rule| !rule.non_resource_urls.is_empty());
-    json!({ "resourceRules": of_resources, "nonResourceRules": of_paths, "incomplete": false })
+    let (path_rules, resource_rules): (Vec<&PolicyRule>, Vec<&PolicyRule>) =
+        user_rules.into_iter().partition(|rule| !rule.non_resource_urls.is_empty());
+    json!({ "resourceRules": resource_rules, "nonResourceRules": path_rules, "incomplete": false })
 }

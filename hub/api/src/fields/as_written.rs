@@ -25,13 +25,13 @@ pub(crate) const KEY: &str = "asWritten";
 pub(crate) fn lost(manifest: &Value, stored: &Value) -> Value {
     match (manifest, stored) {
         (Value::Object(fields), Value::Object(_) | Value::Null) if !fields.is_empty() => {
-            let lost = fields.iter().map(|(key, value)| (key.clone(), lost(value, &stored[key])));
-            let lost: Map<_, _> = lost.filter(|(_, value)| !value.is_null()).collect();
-            if lost.is_empty() { Value::Null } else { lost.into() }
+            let lost_fields = fields.iter().map(|(key, value)| (key.clone(), lost(value, &stored[key])));
+            let lost_fields: Map<_, _> = lost_fields.filter(|(_, value)| !value.is_null()).collect();
+            if lost_fields.is_empty() { Value::Null } else { lost_fields.into() }
         }
         (Value::Array(items), Value::Array(stored)) => {
-            let lost: Vec<_> = items.iter().zip(stored).map(|(item, stored)| lost(item, stored)).collect();
-            if lost.iter().all(Value::is_null) { Value::Null } else { lost.into() }
+            let lost_items: Vec<_> = items.iter().zip(stored).map(|(item, stored)| lost(item, stored)).collect();
+            if lost_items.iter().all(Value::is_null) { Value::Null } else { lost_items.into() }
         }
         _ if stored.is_null() || is_other_spelling(manifest, stored) => manifest.clone(),
         _ => Value::Null,
@@ -74,10 +74,12 @@ pub(crate) fn restore(kind: &Kind, object: &mut Value) {
         drop_nulls(&mut manifest);
 
         // Use the merged object only if it decodes to the same value as the stored one.
-        let mut shown = object.clone();
-        add_missing(&mut shown, manifest);
-        if shown != *object && (kind.decode)(&shown).is_ok_and(|decoded| (kind.decode)(object) == Ok(decoded)) {
-            *object = shown;
+        let mut merged_object = object.clone();
+        add_missing(&mut merged_object, manifest);
+        if merged_object != *object
+            && (kind.decode)(&merged_object).is_ok_and(|decoded| (kind.decode)(object) == Ok(decoded))
+        {
+            *object = merged_object;
         }
     }
 }

@@ -103,9 +103,9 @@ fn entries(object: &Value) -> Vec<Entry> {
     entries
 }
 
-/// Parses the `managedFields` that an update asks for. Returns `None` to keep the stored entries, `before`. As in
+/// Parses the `managedFields` that an update asks for. Returns `None` to keep `stored_entries`. As in
 /// Kubernetes, `[{}]` clears them, and an empty or invalid list changes nothing.
-fn edited(requested: &Value, before: &[Entry]) -> Option<Vec<Entry>> {
+fn edited(requested: &Value, stored_entries: &[Entry]) -> Option<Vec<Entry>> {
     if *requested == json!([{}]) {
         return Some(Vec::new());
     }
@@ -117,8 +117,9 @@ fn edited(requested: &Value, before: &[Entry]) -> Option<Vec<Entry>> {
         entry.fields_v1.normalize();
 
         // Clients never see `as_written`, so carry it over from the stored entry.
-        let same = before.iter().find(|old| old.manager == entry.manager && old.operation == entry.operation);
-        entry.as_written = same.map(|old| old.as_written.clone()).unwrap_or_default();
+        let stored_entry =
+            stored_entries.iter().find(|old| old.manager == entry.manager && old.operation == entry.operation);
+        entry.as_written = stored_entry.map(|old| old.as_written.clone()).unwrap_or_default();
     }
     Some(entries)
 }
@@ -135,8 +136,8 @@ fn ownable(object: &Value) -> Value {
         }
     }
     // A Secret stores the keys of `stringData` under `data`.
-    if let Some(plain) = fields.remove("stringData") {
-        json_patch::merge(fields.entry("data").or_insert(Value::Null), &plain);
+    if let Some(string_data) = fields.remove("stringData") {
+        json_patch::merge(fields.entry("data").or_insert(Value::Null), &string_data);
     }
     Value::Object(fields)
 }
@@ -217,12 +218,12 @@ impl Manager {
         entries.retain(|entry| self.is(entry) || !self.replaces(entry));
         // Take the changed fields from their earlier owners. Without `force`, taking one from another manager is a
         // conflict.
-        let content = ownable(new);
-        let changed = FieldSet::changed(&ownable(old), &content);
+        let ownable_content = ownable(new);
+        let changed_fields = FieldSet::changed(&ownable(old), &ownable_content);
         for entry in &mut entries {
             if !self.force
                 && !self.is(entry)
-                && let Some(field) = entry.fields_v1.intersection(&changed).first()
+                && let Some(field) = entry.fields_v1.intersection(&changed_fields).first()
             {
                 return Err(format!(
                     "apply failed: conflict with \"{}\": {}; leave the field out, or force the apply to take it over",
@@ -230,24 +231,27 @@ impl Manager {
                     printable(&field)
                 ));
             }
-            entry.fields_v1.subtract(&changed);
+            entry.fields_v1.subtract(&changed_fields);
         }
 
         // Record what this manager owns: all applied fields after an apply, or the changed fields in addition after an
         // update.
-        let own = entries.iter().position(|entry| self.is(entry)).unwrap_or_else(|| {
+        let own_index = entries.iter().position(|entry| self.is(entry)).unwrap_or_else(|| {
             entries.push(Entry::new(&self.name, self.operation(), new, FieldSet::default()));
             entries.len() - 1
         });
-        let own = &mut entries[own];
+        let own_entry = &mut entries[own_index];
         match &self.applied {
-            Some((configuration, applied)) => {
-                own.fields_v1.clone_from(applied);
+            Some((configuration, applied_fields)) => {
+                own_entry.fields_v1.clone_from(applied_fields);
                 // Never copy a Secret's values into `managedFields`.
-                own.as_written =
-                    if new["kind"] == "Secret" { Value::Null } else { as_written::lost(configuration, &content) };
+                own_entry.as_written = if new["kind"] == "Secret" {
+                    Value::Null
+                } else {
+                    as_written::lost(configuration, &ownable_content)
+                };
             }
-            None => own.fields_v1.extend(FieldSet::of(&content).intersection(&changed)),
+            None => own_entry.fields_v1.extend(FieldSet::of(&ownable_content).intersection(&changed_fields)),
         }
         entries.retain(|entry| !entry.fields_v1.is_empty() || !entry.as_written.is_null());
         if !entries.is_empty() {

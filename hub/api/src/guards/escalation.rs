@@ -35,26 +35,30 @@ pub(crate) fn check(
     old: Option<&Value>,
 ) -> Result<(), ApiError> {
     let info = &target.kind.info;
-    let is = |other: &KindInfo| info.group == other.group && info.plural == other.plural;
-    let same = |field: &str| old.is_some_and(|old| old.get(field) == new.get(field));
+    let is_kind = |other: &KindInfo| info.group == other.group && info.plural == other.plural;
+    let is_unchanged = |field: &str| old.is_some_and(|old| old.get(field) == new.get(field));
     let (caller, rights) = caller(extensions);
     let namespace = target.namespace_text();
 
     // A role, a binding and a User each grant permissions. Check them only if the granting fields change.
-    if is(&Role::INFO) || is(&ClusterRole::INFO) {
+    if is_kind(&Role::INFO) || is_kind(&ClusterRole::INFO) {
         let rules: Vec<PolicyRule> =
             serde_json::from_value(new.get("rules").cloned().unwrap_or_default()).unwrap_or_default();
-        return if same("rules") { Ok(()) } else { check_may_write_role(&rights, &caller, target, new, &rules) };
+        return if is_unchanged("rules") {
+            Ok(())
+        } else {
+            check_may_write_role(&rights, &caller, target, new, &rules)
+        };
     }
-    if is(&RoleBinding::INFO) || is(&ClusterRoleBinding::INFO) {
+    if is_kind(&RoleBinding::INFO) || is_kind(&ClusterRoleBinding::INFO) {
         let role: RoleRef = serde_json::from_value(new.get("roleRef").cloned().unwrap_or_default()).unwrap_or_default();
-        return if same("roleRef") && same("subjects") {
+        return if is_unchanged("roleRef") && is_unchanged("subjects") {
             Ok(())
         } else {
             check_may_bind(&rights, &caller, target, namespace, new, &role)
         };
     }
-    if is(&User::INFO) && !same("spec") {
+    if is_kind(&User::INFO) && !is_unchanged("spec") {
         let user = User::from_value(new).map_err(|error| ApiError::BadRequest(error.to_string()))?;
         return authorize_impersonation(&rights, &caller, &user.metadata.name, &user.spec.groups);
     }
@@ -128,18 +132,18 @@ fn check_caller_holds(
 fn refused(target: &Target, name: &str, caller: &Caller, missing: &Ungranted) -> ApiError {
     let subject = Subject::new(&target.kind.info, name);
     let user = caller.user_info().map(|who| printable(who.user)).unwrap_or_default();
-    let what = match missing {
+    let reason = match missing {
         Ungranted::TooLarge { parts } => {
             format!("the rules are too large to compare with the user's permissions ({parts} parts)")
         }
         Ungranted::Parts(parts) => {
-            let named: Vec<String> = parts.iter().take(MAX_NAMED).map(|part| json!(part).to_string()).collect();
+            let listed_parts: Vec<String> = parts.iter().take(MAX_NAMED).map(|part| json!(part).to_string()).collect();
             let more = if parts.len() > MAX_NAMED { ", and more" } else { "" };
-            format!("they do not hold these permissions themselves: {}{more}", named.join(", "))
+            format!("they do not hold these permissions themselves: {}{more}", listed_parts.join(", "))
         }
     };
     let message = format!(
-        "{}forbidden: user \"{user}\" is attempting to grant permissions not currently held: {what}",
+        "{}forbidden: user \"{user}\" is attempting to grant permissions not currently held: {reason}",
         subject.described()
     );
     ApiError::Forbidden { subject: Some(subject), message }

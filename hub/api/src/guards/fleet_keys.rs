@@ -27,11 +27,11 @@ pub(crate) fn allows(extensions: &Extensions, target: &Target, verb: Verb) -> bo
         allowed(extensions, verb, ActionTarget::Resource { group, resource, subresource: "", namespace, name }, None)
             .is_ok()
     };
-    let may_write = |verb| may(verb, Storage::INFO, "", "") || may(verb, BackupRepository::INFO, "", "");
+    let may_write_storage = |verb| may(verb, Storage::INFO, "", "") || may(verb, BackupRepository::INFO, "", "");
     is::<Secret>(&target.kind.info)
         && target.namespace_text() == SYSTEM_NAMESPACE
         && (verb == Verb::Create || target.name.is_some())
-        && (may_write(Verb::Create) || may_write(Verb::Patch))
+        && (may_write_storage(Verb::Create) || may_write_storage(Verb::Patch))
         && may(verb, Secret::INFO, DEFAULT_NAMESPACE, target.name.as_deref().unwrap_or_default())
 }
 
@@ -57,14 +57,14 @@ fn names(value: &Value, secret: (&str, &str), is_reference: bool) -> bool {
 }
 
 /// Whether any stored value under the key `prefix` refers to `secret`, given as (namespace, name). Only the part of
-/// each value at the JSON pointer `part` is searched.
-async fn is_named(objects: &Objects, prefix: &str, part: &str, secret: (&str, &str)) -> Result<bool, ApiError> {
+/// each value at the JSON `pointer` is searched.
+async fn is_named(objects: &Objects, prefix: &str, pointer: &str, secret: (&str, &str)) -> Result<bool, ApiError> {
     let (_, secret_name) = secret;
     let names_secret = |kv: &KeyValue| {
         // Search the text first, so that most values need not be parsed.
         let text = str::from_utf8(&kv.value).ok().filter(|text| text.contains(secret_name));
         let value = text.and_then(|text| serde_json::from_str::<Value>(text).ok());
-        value.is_some_and(|value| value.pointer(part).is_some_and(|part| names(part, secret, false)))
+        value.is_some_and(|value| value.pointer(pointer).is_some_and(|part| names(part, secret, false)))
     };
     let mut is_found = false;
     visit_all(&*objects.store, prefix, Consistency::Linearizable, |page| is_found |= page.iter().any(names_secret))

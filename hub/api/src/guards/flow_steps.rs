@@ -26,15 +26,17 @@ pub(crate) fn check(
     if !is::<DataFlow>(info) {
         return Ok(());
     }
-    let read = |object: &Value| DataFlow::from_value(object).map_err(|error| ApiError::BadRequest(error.to_string()));
-    let DataFlow { metadata, spec, .. } = read(new)?;
-    if old.map(read).transpose()?.is_some_and(|old| only_stops(old.spec, spec.clone())) {
+    let parse_flow =
+        |object: &Value| DataFlow::from_value(object).map_err(|error| ApiError::BadRequest(error.to_string()));
+    let DataFlow { metadata, spec, .. } = parse_flow(new)?;
+    if old.map(parse_flow).transpose()?.is_some_and(|old| only_stops(old.spec, spec.clone())) {
         return Ok(());
     }
     spec.steps.iter().try_for_each(|step| {
         let KindInfo { group, plural: resource, .. } = step.kind.kind().info;
-        let on = ActionTarget::Resource { group, resource, subresource: "", namespace: &metadata.namespace, name: "" };
-        allowed(extensions, Verb::Create, on, Some(Subject::new(info, &metadata.name)))
+        let action_target =
+            ActionTarget::Resource { group, resource, subresource: "", namespace: &metadata.namespace, name: "" };
+        allowed(extensions, Verb::Create, action_target, Some(Subject::new(info, &metadata.name)))
     })
 }
 

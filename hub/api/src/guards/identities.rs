@@ -104,62 +104,69 @@ pub(crate) async fn admit(
         return Ok(None);
     }
     let subject = || Subject::new(info, stored::meta(object, "name"));
-    let mut all = wanted(state, info, object).await?;
+    let mut locations = wanted(state, info, object).await?;
     // The locations that the object already had are not checked again.
-    let before = match old {
-        Some(old) if !all.is_empty() => wanted(state, info, old).await.unwrap_or_default(),
+    let old_locations = match old {
+        Some(old) if !locations.is_empty() => wanted(state, info, old).await.unwrap_or_default(),
         _ => Vec::new(),
     };
-    for new in all.iter().filter(|wanted| !before.contains(wanted)) {
+    for location in locations.iter().filter(|wanted| !old_locations.contains(wanted)) {
         // `DIGEST_OPTION` controls the environment of a program that the agent runs. A Storage has no namespace, so no
         // grant limits it, and only an administrator may set the option on it.
-        if new.borrower.namespace.is_empty() && new.options.contains_key(DIGEST_OPTION) && !is_administrator(extensions)
+        if location.borrower.namespace.is_empty()
+            && location.options.contains_key(DIGEST_OPTION)
+            && !is_administrator(extensions)
         {
-            let message = format!("{}forbidden: {}", subject().described(), new.request().refusal(None));
+            let message = format!("{}forbidden: {}", subject().described(), location.request().refusal(None));
             return Err(ApiError::Forbidden { subject: Some(subject()), message });
         }
-        let Some(why) = lending::misuse(&new.uri, &new.options, new.secrets.keys()) else { continue };
+        let Some(misuse) = lending::misuse(&location.uri, &location.options, location.secrets.keys()) else { continue };
         // Misused options are refused. A Dataset that does not ask for the agent's identity only gets a warning,
         // because `credentials` may mean something else to an external engine.
-        if !is::<Dataset>(info) || lending::is_agent(&new.options) {
-            return Err(ApiError::invalid(subject(), "spec", why));
+        if !is::<Dataset>(info) || lending::is_agent(&location.options) {
+            return Err(ApiError::invalid(subject(), "spec", misuse));
         }
-        warnings.push(why);
+        warnings.push(misuse);
     }
     // From here on, only the locations that use an agent's cloud identity on behalf of a namespace matter.
-    all.retain(|wanted| {
+    locations.retain(|wanted| {
         lending::is_agent(&wanted.options)
             && lending::takes_identity(&wanted.uri)
             && !wanted.borrower.namespace.is_empty()
     });
-    if all.iter().all(|wanted| before.contains(wanted)) {
+    if locations.iter().all(|wanted| old_locations.contains(wanted)) {
         return Ok(None);
     }
 
     // Find the first new location that no grant covers.
-    let stored = state.objects.list::<IdentityGrant>(Consistency::Linearizable).await?;
-    let grants = stored.iter().map(|stored| &stored.object.spec);
+    let stored_grants = state.objects.list::<IdentityGrant>(Consistency::Linearizable).await?;
+    let grants = stored_grants.iter().map(|stored| &stored.object.spec);
     let uid = stored::meta(object, "uid");
     let is_covered = |wanted: &Wanted| {
         // A grant that was made for one object covers only that object, or the sources of that dataset.
-        let counts = |owner: &GrantOwner| owner.uid == uid || Some(&owner.uid) == wanted.source_of.as_ref();
-        grants.clone().any(|grant| grant.owner.as_ref().is_none_or(counts) && wanted.request().is_covered_by(grant))
+        let owner_matches = |owner: &GrantOwner| owner.uid == uid || Some(&owner.uid) == wanted.source_of.as_ref();
+        grants
+            .clone()
+            .any(|grant| grant.owner.as_ref().is_none_or(owner_matches) && wanted.request().is_covered_by(grant))
     };
-    let is_missing = |wanted: &&Wanted| !before.contains(wanted) && !is_covered(wanted);
-    let Some(missing) = all.iter().find(is_missing) else { return Ok(None) };
+    let is_missing = |wanted: &&Wanted| !old_locations.contains(wanted) && !is_covered(wanted);
+    let Some(uncovered_location) = locations.iter().find(is_missing) else { return Ok(None) };
     // A grant is missing. In a local fleet, the hub creates it for an administrator instead of refusing.
     let clusters = local_clusters(state, extensions).await?;
     if clusters.is_empty() {
-        let hint = grants.clone().find_map(|grant| missing.request().other_options(grant));
+        let hint = grants.clone().find_map(|grant| uncovered_location.request().other_options(grant));
         let hint = hint.map(|hint| format!("{hint}; ")).unwrap_or_default();
-        let message = format!("{}forbidden: {hint}{}", subject().described(), missing.request().refusal(None));
+        let message =
+            format!("{}forbidden: {hint}{}", subject().described(), uncovered_location.request().refusal(None));
         return Err(ApiError::Forbidden { subject: Some(subject()), message });
     }
     // The new grant replaces the object's earlier one, so it keeps the locations that are still in use.
-    let own = grants.clone().find(|grant| grant.owner.as_ref().is_some_and(|owner| owner.uid == uid));
-    let granted =
-        all.iter().filter(|wanted| is_missing(wanted) || own.is_some_and(|own| wanted.request().is_covered_by(own)));
-    let mut grant = own_grant(info, object, clusters, granted.map(Wanted::granted).collect());
+    let own_earlier_grant = grants.clone().find(|grant| grant.owner.as_ref().is_some_and(|owner| owner.uid == uid));
+    let locations_to_grant = locations.iter().filter(|wanted| {
+        is_missing(wanted)
+            || own_earlier_grant.is_some_and(|own_earlier_grant| wanted.request().is_covered_by(own_earlier_grant))
+    });
+    let mut grant = own_grant(info, object, clusters, locations_to_grant.map(Wanted::granted).collect());
     grant.metadata.creation_timestamp = Some(state.clock.now());
     Ok(Some(Op::Put { key: grant.key(), value: state.objects.encode(&grant)? }))
 }
@@ -266,16 +273,17 @@ fn external_ends(migrate: &DataMigrate) -> Result<Vec<Wanted>, &'static str> {
 ///
 /// Also returns `None` after a cutover, because the dataset's Storage then lends the identity.
 async fn import_target(state: &ApiState, migrate: &DataMigrate) -> Result<Option<Wanted>, ApiError> {
-    let Some(into) = &migrate.spec.to.dataset else { return Ok(None) };
-    let found =
-        state.objects.get::<Dataset>(&migrate.metadata.namespace, &into.name, Consistency::Linearizable).await?;
-    let Some(dataset) = found.map(|stored| stored.object).filter(|dataset| dataset.cutover().is_none()) else {
+    let Some(target) = &migrate.spec.to.dataset else { return Ok(None) };
+    let stored_dataset =
+        state.objects.get::<Dataset>(&migrate.metadata.namespace, &target.name, Consistency::Linearizable).await?;
+    let Some(dataset) = stored_dataset.map(|stored| stored.object).filter(|dataset| dataset.cutover().is_none()) else {
         return Ok(None);
     };
 
     // Choose the source that is mounted deepest above the import's path.
-    let path = std::path::Path::new(into.path.trim_matches('/'));
-    let above = dataset.spec.readable_mounts().into_iter().filter(|(mount, _)| path.starts_with(mount.tree_path()));
-    let source = above.max_by_key(|(mount, _)| mount.tree_path().len());
+    let path = std::path::Path::new(target.path.trim_matches('/'));
+    let enclosing_sources =
+        dataset.spec.readable_mounts().into_iter().filter(|(mount, _)| path.starts_with(mount.tree_path()));
+    let source = enclosing_sources.max_by_key(|(mount, _)| mount.tree_path().len());
     Ok(source.map(|source| Wanted::source(&dataset, source, Access::Write)))
 }

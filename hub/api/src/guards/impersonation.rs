@@ -21,24 +21,26 @@ const ANY: &str = "impersonate-";
 /// # Errors
 /// 400 for invalid headers, 403 without permission.
 pub fn acts_as(headers: &HeaderMap, rights: &AuthorizationCache, caller: Caller) -> Result<Caller, ApiError> {
-    let Some(first) = headers.keys().find(|name| name.as_str().starts_with(ANY)) else { return Ok(caller) };
+    let Some(first_header) = headers.keys().find(|name| name.as_str().starts_with(ANY)) else { return Ok(caller) };
     if caller.0.is_none() {
         return Err(ApiError::Unauthorized);
     }
-    let text = |value: &http::HeaderValue, name: &str| {
+    let header_text = |value: &http::HeaderValue, name: &str| {
         let text = value.to_str().ok().filter(|text| !text.is_empty());
         text.map(str::to_owned).ok_or_else(|| ApiError::BadRequest(format!("header {name} must be visible ASCII")))
     };
-    if let Some(other) =
+    if let Some(unsupported_header) =
         headers.keys().map(http::HeaderName::as_str).find(|name| name.starts_with(ANY) && ![USER, GROUP].contains(name))
     {
-        return Err(ApiError::BadRequest(format!("header {other} is not supported: impersonate a user and groups")));
+        return Err(ApiError::BadRequest(format!(
+            "header {unsupported_header} is not supported: impersonate a user and groups"
+        )));
     }
     let Some(user) = headers.get(USER) else {
-        return Err(ApiError::BadRequest(format!("header {first} requires {USER}")));
+        return Err(ApiError::BadRequest(format!("header {first_header} requires {USER}")));
     };
-    let user = text(user, USER)?;
-    let groups = headers.get_all(GROUP).iter().map(|group| text(group, GROUP)).collect::<Result<Vec<_>, _>>()?;
+    let user = header_text(user, USER)?;
+    let groups = headers.get_all(GROUP).iter().map(|group| header_text(group, GROUP)).collect::<Result<Vec<_>, _>>()?;
     authorize_impersonation(rights, &caller, &user, &groups)?;
     Ok(impersonated(user, groups))
 }

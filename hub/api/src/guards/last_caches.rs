@@ -140,9 +140,9 @@ pub(crate) async fn check_deletion(
     } else if admission::is::<Dataset>(info) {
         Affected::of_datasets(state, namespace, Some(name)).await?
     } else if admission::is::<Placement>(info)
-        && let Some(found) = state.objects.get::<Placement>(namespace, name, Consistency::Stale).await?
+        && let Some(placement) = state.objects.get::<Placement>(namespace, name, Consistency::Stale).await?
     {
-        Affected::of_placement(state, &found.object, leaving_too).await?
+        Affected::of_placement(state, &placement.object, leaving_too).await?
     } else {
         return Ok(Vec::new());
     };
@@ -150,18 +150,18 @@ pub(crate) async fn check_deletion(
         return Ok(affected.kept_warning().into_iter().collect());
     }
     let kind = info.singular;
-    let lost = list(&affected.lost);
+    let lost_versions = list(&affected.lost);
     if options.text("allowLoss").is_some() && !options.flag("allowLoss")? {
         let message = format!(
-            "a cache has the last copy of {lost}, which would go with the {kind} \"{name}\": sync what you need to a \
-             Storage, or give it up with --allow-loss"
+            "a cache has the last copy of {lost_versions}, which would go with the {kind} \"{name}\": sync what you \
+             need to a Storage, or give it up with --allow-loss"
         );
         return Err(ApiError::NotNow { message });
     }
     Ok(affected
         .kept_warning()
         .into_iter()
-        .chain([format!("the last copy of {lost} was in a cache, and goes with the {kind}")])
+        .chain([format!("the last copy of {lost_versions} was in a cache, and goes with the {kind}")])
         .collect())
 }
 

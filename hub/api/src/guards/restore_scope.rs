@@ -27,13 +27,13 @@ use crate::request::checks::caller;
 /// # Errors
 /// 403 if a `fromDataset` names a namespace in which the caller may not restore.
 pub(crate) fn record(extensions: &Extensions, target: &Target, object: &mut Value) -> Result<(), ApiError> {
-    let info = &DataRestore::INFO;
+    let restore_info = &DataRestore::INFO;
     let kind = target.kind.info.kind;
-    let own = target.namespace_text();
+    let own_namespace = target.namespace_text();
     let restores: Vec<&Value> = if kind == DataFlow::INFO.kind {
         let steps = object["spec"]["steps"].as_array().into_iter().flatten();
-        steps.filter(|step| step["kind"] == info.kind).collect()
-    } else if kind == info.kind {
+        steps.filter(|step| step["kind"] == restore_info.kind).collect()
+    } else if kind == restore_info.kind {
         vec![&*object]
     } else {
         Vec::new()
@@ -43,14 +43,19 @@ pub(crate) fn record(extensions: &Extensions, target: &Target, object: &mut Valu
     }
     let (caller, rights) = caller(extensions);
     let may_restore_in = |namespace: &str| {
-        let on =
-            ActionTarget::Resource { group: info.group, resource: info.plural, subresource: "", namespace, name: "" };
-        authorize(&rights, &caller, Verb::Create, on)
+        let action_target = ActionTarget::Resource {
+            group: restore_info.group,
+            resource: restore_info.plural,
+            subresource: "",
+            namespace,
+            name: "",
+        };
+        authorize(&rights, &caller, Verb::Create, action_target)
     };
 
     // The object's own namespace is always allowed. Each other namespace that a `fromDataset` names needs the right to
     // restore there. One with a `${…}` reference is not known yet, and is not added.
-    let mut namespaces = BTreeSet::from([own]);
+    let mut namespaces = BTreeSet::from([own_namespace]);
     for (namespace, _) in restores.iter().filter_map(|restore| restore["spec"]["fromDataset"].as_str()?.split_once('/'))
     {
         if !namespace.contains("${") && namespaces.insert(namespace) {

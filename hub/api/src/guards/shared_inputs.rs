@@ -30,28 +30,28 @@ pub(crate) async fn record(
     info: &KindInfo,
     object: &mut Value,
 ) -> Result<(), ApiError> {
-    let named = shared_inputs::named(info.kind, object);
-    if named.is_empty() {
+    let input_datasets = shared_inputs::named(info.kind, object);
+    if input_datasets.is_empty() {
         annotate(object, SHARED_INPUTS, None);
         return Ok(());
     }
     let (caller, rights) = caller(extensions);
-    let who = caller.user_info().ok_or(ApiError::Unauthorized)?;
-    let mut record = SharedInputs { groups: who.groups.to_vec(), ..SharedInputs::default() };
-    for (namespace, name) in &named {
+    let user_info = caller.user_info().ok_or(ApiError::Unauthorized)?;
+    let mut record = SharedInputs { groups: user_info.groups.to_vec(), ..SharedInputs::default() };
+    for (namespace, name) in &input_datasets {
         let key = format!("{namespace}/{name}");
         if let Err(denied) = authorize(&rights, &caller, Verb::Get, shared_inputs::files(namespace, name)) {
             let message = format!(
                 "the job may not read dataset {key}: {denied}; if the dataset exists, an admin of its namespace can run \
                  `fluvial dataset share {name} -n {namespace} --with {}`",
-                who.user
+                user_info.user
             );
             let subject = Some(Subject::new(info, stored::meta(object, "name")));
             return Err(ApiError::Forbidden { subject, message });
         }
-        let found = objects.get::<Dataset>(namespace, name, Consistency::Linearizable).await?;
-        let found = found.ok_or_else(|| ApiError::NotFound(Subject::new(&Dataset::INFO, &key)))?;
-        record.datasets.insert(key, found.object.metadata.uid);
+        let dataset = objects.get::<Dataset>(namespace, name, Consistency::Linearizable).await?;
+        let dataset = dataset.ok_or_else(|| ApiError::NotFound(Subject::new(&Dataset::INFO, &key)))?;
+        record.datasets.insert(key, dataset.object.metadata.uid);
     }
     annotate(object, SHARED_INPUTS, Some(&json!(record).to_string()));
     Ok(())

@@ -28,7 +28,7 @@ pub(crate) async fn admit(
     parts: &Parts,
     target: &Target,
     verb: Verb,
-    request: Body,
+    request_body: Body,
 ) -> Result<Option<Body>, ApiError> {
     let info = &DatasetMount::INFO;
     let namespace = target.namespace_text();
@@ -42,12 +42,13 @@ pub(crate) async fn admit(
     let shared_dataset = |mount: &str| {
         let (dataset, _) = mount.rsplit_once('-')?;
         let name = &format!("dataset:{dataset}");
-        let on = ActionTarget::Resource { group: info.group, resource: info.plural, subresource: "", namespace, name };
-        authorize(&rights, &caller, verb, on).is_ok().then(|| dataset.to_owned())
+        let action_target =
+            ActionTarget::Resource { group: info.group, resource: info.plural, subresource: "", namespace, name };
+        authorize(&rights, &caller, verb, action_target).is_ok().then(|| dataset.to_owned())
     };
     match (verb, target.name.as_deref()) {
         (Verb::Create, None) if negotiate::content_type(&parts.headers) == "application/json" => {
-            let Ok(bytes) = body::read(request).await else { return Ok(None) };
+            let Ok(bytes) = body::read(request_body).await else { return Ok(None) };
             let object: Value = serde_json::from_slice(&bytes).unwrap_or_default();
             let Ok(DatasetMount { metadata, spec, .. }) = DatasetMount::from_value(&object) else { return Ok(None) };
             if !spec.read_only || shared_dataset(&metadata.name).as_ref() != Some(&spec.dataset) {
@@ -65,9 +66,11 @@ pub(crate) async fn admit(
         }
         (Verb::Get | Verb::Delete, Some(name)) if shared_dataset(name).is_some() => {
             // A guest may get or delete only their own mount. A missing mount passes, so that they receive a 404.
-            let found = objects.get::<DatasetMount>(namespace, name, Consistency::Linearizable).await?;
-            let is_own = |mount: DatasetMount| mount.metadata.annotations.get(MOUNTED_BY).is_some_and(|by| by == user);
-            Ok(found.is_none_or(|stored| is_own(stored.object)).then_some(request))
+            let stored_mount = objects.get::<DatasetMount>(namespace, name, Consistency::Linearizable).await?;
+            let is_own = |mount: DatasetMount| {
+                mount.metadata.annotations.get(MOUNTED_BY).is_some_and(|mounted_by| mounted_by == user)
+            };
+            Ok(stored_mount.is_none_or(|stored| is_own(stored.object)).then_some(request_body))
         }
         _ => Ok(None),
     }

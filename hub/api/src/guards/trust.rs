@@ -65,8 +65,9 @@ pub async fn withdraw(
     (object, old): (&Value, Option<&Value>),
     txn: &mut Txn,
 ) -> Result<(), ApiError> {
-    let differs = |old: &Value| ENGINE_INPUTS.iter().any(|field| old["spec"][field] != object["spec"][field]);
-    let changes_dataset = is::<Dataset>(info) && old.is_none_or(differs);
+    let engine_inputs_differ =
+        |old: &Value| ENGINE_INPUTS.iter().any(|field| old["spec"][field] != object["spec"][field]);
+    let changes_dataset = is::<Dataset>(info) && old.is_none_or(engine_inputs_differ);
     let changes_secret = is::<Secret>(info) && old.is_none_or(|old| old["data"] != object["data"]);
     if !(changes_dataset || changes_secret) || is_administrator(extensions) {
         return Ok(());
@@ -81,8 +82,8 @@ pub async fn withdraw(
             Vec::from_iter(objects.store.get(&kind.info.key(namespace, name), Consistency::Stale).await?)
         } else {
             let prefix = kind.info.namespace_prefix(namespace);
-            let (all, _) = stored::list_all(&objects.store, &prefix, Consistency::Stale).await?;
-            all
+            let (namespace_runtimes, _) = stored::list_all(&objects.store, &prefix, Consistency::Stale).await?;
+            namespace_runtimes
         };
         for kv in runtimes {
             let mut runtime = stored::decode(objects, kind, &kv, kv.mod_revision)?;

@@ -217,51 +217,37 @@ pub struct Incoming {
 /// 400 if the value is not such an object, 422 for fields that fail validation during decoding.
 pub fn decode(kind: &Kind, name: &str, mut value: Value, validation: FieldValidation) -> Result<Incoming, ApiError> {
     let info = &kind.info;
-    let bad = |message: String| ApiError::BadRequest(message);
     let Some(fields) = value.as_object_mut() else {
-        return Err(bad(format!("the body contains no object: a {} is expected", info.kind)));
+        return Err(ApiError::BadRequest(format!("the body contains no object: a {} is expected", info.kind)));
     };
-    // The URL already says which kind this is, so the body may omit these fields but must not contradict it.
-    for (field, expected) in [("apiVersion", info.api_version()), ("kind", info.kind.to_owned())] {
-        match fields.get(field) {
-            None | Some(Value::Null) => {
-                fields.insert(field.to_owned(), json!(expected));
-            }
-            Some(Value::String(given)) if given.is_empty() || *given == expected => {
-                fields.insert(field.to_owned(), json!(expected));
-            }
-            Some(Value::String(given)) => {
-                let given = fluvial_kinds::names::printable(given);
-                return Err(bad(format!("the {field} of the object ({given}) does not match the URL's ({expected})")));
-            }
-            Some(_) => return Err(bad(format!("{field} must be a string"))),
-        }
-    }
+    fill_type_fields(kind, fields)?;
     // `metadata` is exempt, because the hub's `managedFields` in it mirror the other fields a few levels deeper.
     if fields.iter().any(|(name, field)| name != "metadata" && depth(field) > MAX_OBJECT_DEPTH) {
-        return Err(bad(format!("the object is nested deeper than the maximum of {MAX_OBJECT_DEPTH} levels")));
+        return Err(ApiError::BadRequest(format!(
+            "the object is nested deeper than the maximum of {MAX_OBJECT_DEPTH} levels"
+        )));
     }
 
     // Decode into the kind's type, which also reports the fields that it does not know.
     drop_nulls(&mut value);
     let decoded = (kind.decode)(&value).map_err(|error| refused(kind, name, error))?;
     if let Some(path) = list_for_object(&value, &decoded.object) {
-        return Err(bad(format!(
+        return Err(ApiError::BadRequest(format!(
             "the body cannot be handled as a {}: {path}: a list, where an object is expected",
             info.kind
         )));
     }
-    let mut unknown = decoded.unknown;
+    let mut unknown_fields = decoded.unknown;
     // The hub adds derived fields to the objects that it returns, and a client may send them back.
-    unknown.retain(|path| !readiness::is_derived_field(info.kind, path));
-    unknown.sort_unstable();
-    unknown.dedup();
+    unknown_fields.retain(|path| !readiness::is_derived_field(info.kind, path));
+    unknown_fields.sort_unstable();
+    unknown_fields.dedup();
 
     // Unknown fields are an error, a warning or ignored, as the request asks.
-    let warnings: Vec<String> = unknown.iter().map(|path| format!("unknown field \"{path}\"")).collect();
+    let warnings: Vec<String> = unknown_fields.iter().map(|path| format!("unknown field \"{path}\"")).collect();
     let mut warnings = match validation {
         FieldValidation::Strict if !warnings.is_empty() => {
-            return Err(bad(format!(
+            return Err(ApiError::BadRequest(format!(
                 "{} in version \"{}\" cannot be handled as a {}: strict decoding error: {}",
                 info.kind,
                 info.version,
@@ -284,6 +270,30 @@ pub fn decode(kind: &Kind, name: &str, mut value: Value, validation: FieldValida
         warnings.extend(credentials::warnings(&object["spec"]));
     }
     Ok(Incoming { object, warnings })
+}
+
+/// Sets `apiVersion` and `kind` in the `fields` of a body. The URL already says which kind this is, so the body may
+/// omit them but must not contradict it.
+fn fill_type_fields(kind: &Kind, fields: &mut serde_json::Map<String, Value>) -> Result<(), ApiError> {
+    let info = &kind.info;
+    for (field, expected) in [("apiVersion", info.api_version()), ("kind", info.kind.to_owned())] {
+        match fields.get(field) {
+            None | Some(Value::Null) => {
+                fields.insert(field.to_owned(), json!(expected));
+            }
+            Some(Value::String(given)) if given.is_empty() || *given == expected => {
+                fields.insert(field.to_owned(), json!(expected));
+            }
+            Some(Value::String(given)) => {
+                let given = fluvial_kinds::names::printable(given);
+                return Err(ApiError::BadRequest(format!(
+                    "the {field} of the object ({given}) does not match the URL's ({expected})"
+                )));
+            }
+            Some(_) => return Err(ApiError::BadRequest(format!("{field} must be a string"))),
+        }
+    }
+    Ok(())
 }
 
 /// Converts a decoding error into an API error: 422 for a missing field or an unknown enum value, and otherwise 400.
@@ -343,7 +353,7 @@ pub(crate) fn drop_nulls(value: &mut Value) {
 /// Checks that a Secret's `data` is base64, moves `stringData` into it, and sets the default `type`.
 fn fold_secret(name: &str, kind: &Kind, object: &mut Value) -> Result<(), ApiError> {
     let Value::Object(fields) = object else { return Ok(()) };
-    let plain = fields.remove("stringData");
+    let string_data = fields.remove("stringData");
     let data = fields.entry("data").or_insert_with(|| json!({}));
     let Value::Object(data) = data else { return Ok(()) };
     let mut errors = FieldErrors::default();
@@ -355,8 +365,8 @@ fn fold_secret(name: &str, kind: &Kind, object: &mut Value) -> Result<(), ApiErr
     if !errors.is_empty() {
         return Err(ApiError::Invalid { subject: Subject::new(&kind.info, name), errors });
     }
-    if let Some(Value::Object(plain)) = plain {
-        for (key, value) in plain {
+    if let Some(Value::Object(string_data)) = string_data {
+        for (key, value) in string_data {
             data.insert(key, json!(STANDARD.encode(value.as_str().unwrap_or_default())));
         }
     }

@@ -78,7 +78,7 @@ fn apply_json(object: &mut Value, patch: &Value) -> Result<(), PatchError> {
     if operations.len() > MAX_OPERATIONS {
         return Err(PatchError::Malformed(format!("{} operations, at most {MAX_OPERATIONS}", operations.len())));
     }
-    let mut copied = 0;
+    let mut copied_bytes = 0;
     for (position, operation) in operations.iter().enumerate() {
         let does_not_fit = |message: String| PatchError::DoesNotFit(format!("operation {position}: {message}"));
         let value_depth = match operation {
@@ -86,8 +86,8 @@ fn apply_json(object: &mut Value, patch: &Value) -> Result<(), PatchError> {
             PatchOperation::Replace(replace) => depth(&replace.value),
             PatchOperation::Copy(copy) => {
                 let source = object.pointer(copy.from.as_str());
-                copied += source.map_or(0, size);
-                if copied > MAX_COPIED_BYTES {
+                copied_bytes += source.map_or(0, size);
+                if copied_bytes > MAX_COPIED_BYTES {
                     return Err(does_not_fit(format!("copies add more than {MAX_COPIED_BYTES} bytes")));
                 }
                 source.map_or(0, depth)
@@ -156,17 +156,17 @@ fn merge_strategic(object: &mut Value, patch: &Value, field: &str) -> Result<(),
     // Deletions from lists come first, so that they do not remove what the same patch adds.
     for (key, value) in patch {
         if let Some(list) = key.strip_prefix("$deleteFromPrimitiveList/") {
-            let gone = value.as_array().map(Vec::as_slice).unwrap_or_default();
+            let deleted_items = value.as_array().map(Vec::as_slice).unwrap_or_default();
             if let Some(Value::Array(items)) = fields.get_mut(list) {
-                items.retain(|item| !gone.contains(item));
+                items.retain(|item| !deleted_items.contains(item));
             }
         }
     }
 
     // Merge the ordinary fields. Null removes a field, and only the lists in `MERGED_LISTS` are merged by item.
     for (key, value) in patch.iter().filter(|(key, _)| !key.starts_with('$')) {
-        let merged = MERGED_LISTS.iter().find(|(name, _)| name == key);
-        match (value, merged) {
+        let merged_list = MERGED_LISTS.iter().find(|(name, _)| name == key);
+        match (value, merged_list) {
             (Value::Null, _) => {
                 fields.remove(key);
             }
@@ -185,14 +185,14 @@ fn merge_strategic(object: &mut Value, patch: &Value, field: &str) -> Result<(),
 fn merge_list(list: &mut Value, items: &[Value], key: Option<&str>) {
     let Value::Array(list) = list else { return };
     for item in items {
-        let same = |other: &&mut Value| match key {
-            Some(key) => other.get(key).is_some() && other.get(key) == item.get(key),
-            None => *other == item,
+        let matches_item = |existing_item: &&mut Value| match key {
+            Some(key) => existing_item.get(key).is_some() && existing_item.get(key) == item.get(key),
+            None => *existing_item == item,
         };
-        let deletes = item.get("$patch").and_then(Value::as_str) == Some("delete");
-        match (list.iter_mut().find(same), key, deletes) {
-            (Some(_), Some(key), true) => list.retain(|other| other.get(key) != item.get(key)),
-            (Some(other), _, _) => json_patch::merge(other, item),
+        let is_deletion = item.get("$patch").and_then(Value::as_str) == Some("delete");
+        match (list.iter_mut().find(matches_item), key, is_deletion) {
+            (Some(_), Some(key), true) => list.retain(|existing_item| existing_item.get(key) != item.get(key)),
+            (Some(existing_item), _, _) => json_patch::merge(existing_item, item),
             (None, _, true) => {}
             (None, _, false) => list.push(item.clone()),
         }

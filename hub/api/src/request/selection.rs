@@ -115,13 +115,14 @@ fn parse_fields(text: &str, info: &KindInfo) -> Result<Vec<FieldTerm>, ApiError>
                 return Err(ApiError::BadRequest(message));
             };
             let field = field.trim();
-            if !(FIELDS.contains(&field) || is_event && EVENT_FIELDS.contains(&field)) {
-                let known = if is_event { [FIELDS, EVENT_FIELDS].concat() } else { FIELDS.to_vec() };
+            let is_selectable = FIELDS.contains(&field) || (is_event && EVENT_FIELDS.contains(&field));
+            if !is_selectable {
+                let selectable_fields = if is_event { [FIELDS, EVENT_FIELDS].concat() } else { FIELDS.to_vec() };
                 return Err(ApiError::BadRequest(format!(
                     "field label not supported: \"{}\"; {} can be selected by {}",
                     printable(field),
                     info.plural,
-                    known.join(", ")
+                    selectable_fields.join(", ")
                 )));
             }
             let pointer = format!("/{}", field.replace('.', "/"));

@@ -50,9 +50,10 @@ pub(crate) fn parse_deletion(options: &Options, headers: &HeaderMap, bytes: &[u8
     let body: DeleteOptions = if bytes.iter().all(u8::is_ascii_whitespace) {
         DeleteOptions::default()
     } else {
+        let is_secret = false;
         let value = match content_type(headers).as_str() {
             protobuf::MEDIA_TYPE => protobuf::parse_delete_options(bytes).unwrap_or_default(),
-            media_type => body::parse(bytes, BodyFormat::of(media_type)?, false)?,
+            media_type => body::parse(bytes, BodyFormat::of(media_type)?, is_secret)?,
         };
         if !value.is_object() {
             return Err(ApiError::BadRequest("invalid DeleteOptions: the body contains no object".into()));
@@ -182,25 +183,25 @@ pub async fn delete_collection(
     let info = &target.kind.info;
     // Deleting frees memory and space, so it proceeds even if the user's memory budget is used up. In that case only
     // the response is shortened.
-    let unlimited = ApiState { memory: Account::default(), ..state.clone() };
-    let mut pages = read::pages(&unlimited, target, options).await?;
+    let unbudgeted_state = ApiState { memory: Account::default(), ..state.clone() };
+    let mut pages = read::pages(&unbudgeted_state, target, options).await?;
     let mut names = Vec::new();
     // A dataset's status refers to clusters by name, and to Placements by uid.
     let id_field = if admission::is::<Cluster>(info) { "name" } else { "uid" };
-    let mut leaving = BTreeSet::new();
+    let mut leaving_ids = BTreeSet::new();
     while let Some(objects) = pages.next(state).await? {
-        let name = |object| ["namespace", "name"].map(|field| stored::meta(object, field).to_owned());
-        names.extend(objects.iter().map(name));
-        leaving.extend(objects.iter().map(|object| stored::meta(object, id_field).to_owned()));
+        let namespace_and_name = |object| ["namespace", "name"].map(|field| stored::meta(object, field).to_owned());
+        names.extend(objects.iter().map(namespace_and_name));
+        leaving_ids.extend(objects.iter().map(|object| stored::meta(object, id_field).to_owned()));
     }
     // Check all objects first, so that a refused request deletes none.
     let mut loss_warnings = Vec::new();
     for [namespace, name] in &names {
-        loss_warnings.extend(Box::pin(check_guards(state, info, namespace, name, &leaving, options)).await?);
+        loss_warnings.extend(Box::pin(check_guards(state, info, namespace, name, &leaving_ids, options)).await?);
     }
     if loss_warnings.len() > MAX_LOSS_WARNINGS {
-        let omitted = loss_warnings.split_off(MAX_LOSS_WARNINGS).len();
-        loss_warnings.push(format!("{omitted} more warnings about last copies in caches are left out"));
+        let omitted_count = loss_warnings.split_off(MAX_LOSS_WARNINGS).len();
+        loss_warnings.push(format!("{omitted_count} more warnings about last copies in caches are left out"));
     }
 
     // Delete each object. The response lists it in full if the memory budget allows, and otherwise only by name and
@@ -218,9 +219,9 @@ pub async fn delete_collection(
                 Err(error) => return Err(error),
             };
         remaining_copies.extend(describe_copies(info, &object));
-        let fits = memory.grow(3 * Footprint::of_value(&object).memory).is_ok();
+        let fits_budget = memory.grow(3 * Footprint::of_value(&object).memory).is_ok();
         let metadata = json!({ "namespace": namespace, "name": name, "uid": stored::meta(&object, "uid") });
-        items.push(if fits {
+        items.push(if fits_budget {
             object
         } else {
             json!({ "kind": info.kind, "apiVersion": info.api_version(), "metadata": metadata })

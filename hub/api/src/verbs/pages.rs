@@ -73,8 +73,8 @@ impl Pages {
         self.memory.shrink_to(0);
         let Some(mut request) = self.request.take() else { return Ok(None) };
         // Without a selector, read only as many objects as are returned.
-        let wanted = if self.selection.is_everything() { self.limit.unwrap_or(PAGE) } else { PAGE };
-        request.limit = Some(wanted.min(PAGE));
+        let page_size = if self.selection.is_everything() { self.limit.unwrap_or(PAGE) } else { PAGE };
+        request.limit = Some(page_size.min(PAGE));
         let page = state.objects.store.list(request.clone()).await.map_err(|error| self.explain(error))?;
         self.position.revision = page.revision;
         let mut objects = Vec::new();

@@ -234,18 +234,18 @@ impl<'a> ListAnswer<'a> {
 }
 
 /// Builds the store request for a list's first read: its fixed revision if any, its consistency, and the key to begin
-/// after. `limited` says whether the client has set a `limit`.
-async fn start(state: &ApiState, prefix: &str, options: &Options, limited: bool) -> Result<ListRequest, ApiError> {
+/// after. `has_limit` says whether the client has set a `limit`.
+async fn start(state: &ApiState, prefix: &str, options: &Options, has_limit: bool) -> Result<ListRequest, ApiError> {
     let version = options.resource_version()?;
     let version_match = options.version_match()?;
     let mut request = ListRequest { prefix: prefix.to_owned(), ..ListRequest::default() };
-    let bad = |message: &str| Err(ApiError::BadRequest(message.to_owned()));
+    let bad_request = |message: &str| Err(ApiError::BadRequest(message.to_owned()));
     if let Some(token) = options.text("continue") {
         if version_match.is_some() {
-            return bad("resourceVersionMatch is forbidden when continue is provided");
+            return bad_request("resourceVersionMatch is forbidden when continue is provided");
         }
         if version.is_some_and(|version| version != Revision(0)) {
-            return bad("specifying resourceVersion is not allowed when using continue");
+            return bad_request("specifying resourceVersion is not allowed when using continue");
         }
         let continuation = Continuation::open(token, &state.objects.vault, prefix)?;
         at_least(state, continuation.revision).await?;
@@ -254,18 +254,16 @@ async fn start(state: &ApiState, prefix: &str, options: &Options, limited: bool)
         request.consistency = Consistency::Stale;
         return Ok(request);
     }
+    // As in Kubernetes, a version with a limit and no `resourceVersionMatch` also means exactly that version.
+    let wants_exact_version = version_match == Some(VersionMatch::Exact) || (version_match.is_none() && has_limit);
     match (version, version_match) {
-        (None, Some(_)) => return bad("resourceVersionMatch is forbidden unless resourceVersion is provided"),
+        (None, Some(_)) => return bad_request("resourceVersionMatch is forbidden unless resourceVersion is provided"),
         (Some(Revision(0)), Some(VersionMatch::Exact)) => {
-            return bad("resourceVersionMatch Exact is forbidden for resourceVersion 0");
+            return bad_request("resourceVersionMatch Exact is forbidden for resourceVersion 0");
         }
-        // As in Kubernetes, a version with a limit and no `resourceVersionMatch` also means exactly that version.
-        (Some(exact), version_match)
-            if exact != Revision(0)
-                && (version_match == Some(VersionMatch::Exact) || (version_match.is_none() && limited)) =>
-        {
-            at_least(state, exact).await?;
-            request.revision = Some(exact);
+        (Some(exact_version), _) if exact_version != Revision(0) && wants_exact_version => {
+            at_least(state, exact_version).await?;
+            request.revision = Some(exact_version);
             request.consistency = Consistency::Stale;
         }
         (version, _) => request.consistency = consistency(state, version).await?,

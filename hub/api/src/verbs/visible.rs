@@ -85,8 +85,8 @@ pub(crate) async fn answer(
     if let Some(name) = &target.name {
         // A missing object is refused like another team's object, so that the response does not reveal which names
         // exist.
-        let found = read::select_by_name(state, target, name, options).await?;
-        let Some(view) = found.and_then(|object| team_view(info, &object, &grants, &own_namespaces)) else {
+        let named_object = read::select_by_name(state, target, name, options).await?;
+        let Some(view) = named_object.and_then(|object| team_view(info, &object, &grants, &own_namespaces)) else {
             return Ok(None);
         };
         return read::answer(state, target, &request.headers, options, StatusCode::OK, &view).map(Some);

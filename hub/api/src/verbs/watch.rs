@@ -85,33 +85,33 @@ pub async fn watch(state: &ApiState, target: &Target, options: &Options, parts: 
         None => None,
     };
     let selection = Selection::read(options, &target.kind.info)?;
-    let initial_events = options.flag("sendInitialEvents")?;
+    let sends_initial_events = options.flag("sendInitialEvents")?;
     let bookmarks = options.flag("allowWatchBookmarks")?;
     // As in Kubernetes, version 0 means that the client accepts any starting point.
     let version = options.resource_version()?.filter(|version| *version != Revision(0));
-    if initial_events && (options.version_match()? != Some(VersionMatch::NotOlderThan) || !bookmarks) {
+    if sends_initial_events && (options.version_match()? != Some(VersionMatch::NotOlderThan) || !bookmarks) {
         let message = "sendInitialEvents needs resourceVersionMatch=NotOlderThan and allowWatchBookmarks=true";
         return Err(ApiError::BadRequest(message.into()));
     }
 
     // Choose the revision from which to watch.
     let prefix = selection.prefix(target);
-    let mut initial = None;
+    let mut initial_pages = None;
     let mut first_page = Vec::new();
-    let from = match version {
+    let start_revision = match version {
         // The client continues from a version that it has seen.
-        Some(version) if !initial_events => version,
+        Some(version) if !sends_initial_events => version,
         // The client has said `sendInitialEvents=false`, and so wants only the changes from now on.
-        None if !initial_events && options.text("sendInitialEvents").is_some() => {
+        None if !sends_initial_events && options.text("sendInitialEvents").is_some() => {
             // A linearizable read makes this replica apply every acknowledged write.
             state.objects.store.get("/registry", Consistency::Linearizable).await?;
             state.objects.store.revision()
         }
         _ => {
             // List the current objects, then watch for changes.
-            let first =
+            let first_request =
                 ListRequest { prefix: prefix.clone(), consistency: Consistency::Linearizable, ..Default::default() };
-            let pages = initial.insert(Pages::new(state, target, selection.clone(), first, None));
+            let pages = initial_pages.insert(Pages::new(state, target, selection.clone(), first_request, None));
             first_page = pages.next(state).await?.unwrap_or_default();
             let revision = pages.position.revision;
             if version.is_some_and(|version| version > revision) {
@@ -120,7 +120,7 @@ pub async fn watch(state: &ApiState, target: &Target, options: &Options, parts: 
             revision
         }
     };
-    let watch = match state.objects.store.watch(&prefix, from).await {
+    let watch = match state.objects.store.watch(&prefix, start_revision).await {
         Ok(watch) => watch,
         // Clients expect compaction as an event, even at the start of a watch.
         Err(error @ fluvial_raft::StoreError::Compacted { .. }) => {
@@ -138,10 +138,10 @@ pub async fn watch(state: &ApiState, target: &Target, options: &Options, parts: 
         shape,
         include: Include::parse(options.text("includeObject")),
         bookmarks,
-        initial,
-        marks_initial_end: initial_events,
+        initial: initial_pages,
+        marks_initial_end: sends_initial_events,
         watch,
-        seen: from,
+        seen: start_revision,
         next_bookmark: now + BOOKMARK_INTERVAL,
         deadline: now + options.timeout()?.map_or(MAX_DURATION, |timeout| timeout.min(MAX_DURATION)),
         rights_changed: caller(&parts.extensions).1.changed(),
@@ -260,14 +260,14 @@ impl WatchState {
                 object.transpose().map(|object| object.map(|object| (self.selection.matches(&object), object)))
             };
             // An object that leaves the selection is reported as deleted, and an object that enters it as added.
-            let shown = match (decode(&event.previous)?, decode(&event.value)?) {
+            let watch_event = match (decode(&event.previous)?, decode(&event.value)?) {
                 (Some((true, _)), Some((true, new))) => Some(("MODIFIED", new)),
                 (_, Some((true, new))) => Some(("ADDED", new)),
                 (Some((true, old)), _) => Some(("DELETED", old)),
                 _ => None,
             };
-            if let Some((kind, object)) = shown {
-                self.push(kind, &object)?;
+            if let Some((event_type, object)) = watch_event {
+                self.push(event_type, &object)?;
             }
         }
         Ok(())

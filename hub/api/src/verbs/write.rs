@@ -65,19 +65,19 @@ fn metadata(object: &mut Value) -> Result<&mut Map<String, Value>, ApiError> {
 
 /// Fills in `metadata.namespace` and `metadata.name` from the URL, and fails if the object contradicts the URL.
 fn match_url(target: &Target, object: &mut Value) -> Result<(), ApiError> {
-    let pairs = [("namespace", target.namespace.clone()), ("name", target.name.clone())];
+    let url_fields = [("namespace", target.namespace.clone()), ("name", target.name.clone())];
     let cluster_scoped = target.kind.info.scope == Scope::Cluster;
     let metadata = metadata(object)?;
-    for (field, expected) in pairs {
-        let given = metadata.get(field).and_then(Value::as_str).unwrap_or_default();
-        match expected {
-            Some(expected) if given.is_empty() || given == expected => {
-                metadata.insert(field.into(), json!(expected));
+    for (field, url_value) in url_fields {
+        let object_value = metadata.get(field).and_then(Value::as_str).unwrap_or_default();
+        match url_value {
+            Some(url_value) if object_value.is_empty() || object_value == url_value => {
+                metadata.insert(field.into(), json!(url_value));
             }
-            Some(expected) => {
+            Some(url_value) => {
                 return Err(ApiError::BadRequest(format!(
-                    "the {field} of the object ({}) does not match the {field} on the URL ({expected})",
-                    printable(given)
+                    "the {field} of the object ({}) does not match the {field} on the URL ({url_value})",
+                    printable(object_value)
                 )));
             }
             // Overlays, as in Kustomize, add a namespace to every object. As in Kubernetes, it is dropped from a
@@ -201,7 +201,7 @@ async fn insert(
     }
     let dry_run = options.dry_run()?;
     let mut subject = Subject::new(&target.kind.info, "");
-    for round in 0..MAX_ATTEMPTS {
+    for attempt in 0..MAX_ATTEMPTS {
         // Each attempt starts from the request again, because the steps below change the object.
         let Incoming { mut object, mut warnings } = decode_request()?;
         let has_generated_name = new_metadata(state, target, &mut object)?;
@@ -213,7 +213,7 @@ async fn insert(
         let mut txn = Txn { compares: vec![Compare::Absent { key: key.clone() }], ops: Vec::new(), ..Txn::default() };
         // The cached namespace may be stale, and only a failed transaction reveals that. A retry or a dry run therefore
         // reads the namespace from the store.
-        let uses_cache = round == 0 && !dry_run;
+        let uses_cache = attempt == 0 && !dry_run;
         let namespace = CachedNamespace {
             active_at: if uses_cache { state.namespaces.active_revision(target.namespace_text()) } else { None },
             has_no_quota: state.namespaces.is_unlimited(target.namespace_text()),
@@ -228,8 +228,8 @@ async fn insert(
         if !is_administrator {
             warnings.extend(state.namespaces.grant_warnings(info, &object, None));
         }
-        let waiter = if admission::is::<Storage>(info) { "Storage" } else { "operation" };
-        warnings.extend(missing.iter().map(|missing| format!("{missing}; the {waiter} waits for it")));
+        let waiting_kind = if admission::is::<Storage>(info) { "Storage" } else { "operation" };
+        warnings.extend(missing.iter().map(|missing| format!("{missing}; the {waiting_kind} waits for it")));
         warnings.extend(check_rules_and_runtimes(state, target, &subject, &object, None).await?);
         txn.compares.extend(compares);
         let grant = Box::pin(identities::admit(state, &parts.extensions, info, (&object, None), &mut warnings)).await?;
@@ -248,7 +248,7 @@ async fn insert(
             Box::pin(trust::withdraw(&state.objects, &parts.extensions, info, (&object, None), &mut txn)).await?;
             match state.objects.store.txn(txn).await? {
                 TxnOutcome::Committed { revision } => Some(revision),
-                TxnOutcome::Conflict { key: taken, .. } if taken == key && !has_generated_name => {
+                TxnOutcome::Conflict { key: conflicting_key, .. } if conflicting_key == key && !has_generated_name => {
                     return Err(ApiError::AlreadyExists(subject));
                 }
                 // A referenced object changed, or the generated name was taken: retry.
@@ -317,8 +317,8 @@ fn new_metadata(state: &ApiState, target: &Target, object: &mut Value) -> Result
         return Err(ApiError::required(subject, "metadata.name", "required value: name or generateName is required"));
     }
     // Shorten the prefix if necessary, so that the name is still valid with its random suffix.
-    let longest = info.name_rule.longest();
-    let stem: String = prefix.chars().take(longest - SUFFIX).collect();
+    let max_length = info.name_rule.longest();
+    let stem: String = prefix.chars().take(max_length - SUFFIX).collect();
     let name = format!("{stem}{}", suffix());
     metadata.insert("name".into(), json!(name));
     Ok(true)
@@ -352,12 +352,13 @@ pub async fn update(
     require_user_writable(target)?;
     let manager = Manager::updating(options, &parts.headers);
     if let Some(paths) = target.scale() {
-        let requested_scale = body::parse(bytes, BodyFormat::of(&content_type(headers))?, false)?;
-        let scaled = |current: &StoredObject| {
+        let is_secret = false;
+        let requested_scale = body::parse(bytes, BodyFormat::of(&content_type(headers))?, is_secret)?;
+        let scaled_object = |current: &StoredObject| {
             let object = scale::apply(paths, &current.object, &requested_scale)?;
             body::decode(target.kind, name, object, options.field_validation()?)
         };
-        return change(state, target, name, options, parts, &manager, &scaled).await;
+        return change(state, target, name, options, parts, &manager, &scaled_object).await;
     }
     let Incoming { object, warnings } = incoming(target, options, headers, bytes, name)?;
     change(state, target, name, options, parts, &manager, &|_| {
@@ -385,9 +386,10 @@ pub async fn patch(
         return Box::pin(apply(state, target, name, options, parts, bytes)).await;
     }
     // As in Kubernetes, only the built-in kinds accept strategic patches.
-    let built_in = matches!(target.kind.info.group, "" | RBAC_GROUP) || target.part == Part::Scale;
-    let kind = PatchKind::of(&media_type).filter(|kind| built_in || *kind != PatchKind::Strategic);
-    let kind = kind.ok_or_else(|| ApiError::UnsupportedMediaType {
+    let accepts_strategic = matches!(target.kind.info.group, "" | RBAC_GROUP) || target.part == Part::Scale;
+    let patch_kind =
+        PatchKind::of(&media_type).filter(|patch_kind| accepts_strategic || *patch_kind != PatchKind::Strategic);
+    let patch_kind = patch_kind.ok_or_else(|| ApiError::UnsupportedMediaType {
         message: format!(
             "a patch must be application/merge-patch+json, application/json-patch+json or {}",
             ownership::MEDIA_TYPE
@@ -396,9 +398,9 @@ pub async fn patch(
     let validation = options.field_validation()?;
     let patch = body::parse(bytes, BodyFormat::Json, target.kind.info.secret)?;
     change(state, target, name, options, parts, &Manager::updating(options, &parts.headers), &|current| {
-        let mut shown = current.object.clone();
-        as_written::restore(target.kind, &mut shown);
-        body::decode(target.kind, name, patched(target, kind, &shown, &patch)?, validation)
+        let mut object_as_written = current.object.clone();
+        as_written::restore(target.kind, &mut object_as_written);
+        body::decode(target.kind, name, patched(target, patch_kind, &object_as_written, &patch)?, validation)
     })
     .await
 }
@@ -435,9 +437,12 @@ async fn apply(
     let parse = |format| body::parse(bytes, format, info.secret);
     let mut configuration = parse(BodyFormat::Json).or_else(|_| parse(BodyFormat::Yaml))?;
     body::drop_nulls(&mut configuration);
-    let whole = target.part == Part::Whole;
-    let manager =
-        if whole { Manager::applying(options, &configuration)? } else { Manager::updating(options, &parts.headers) };
+    let is_whole_object = target.part == Part::Whole;
+    let manager = if is_whole_object {
+        Manager::applying(options, &configuration)?
+    } else {
+        Manager::updating(options, &parts.headers)
+    };
     let merge = |current: &StoredObject| {
         let mut object = current.object.clone();
         manager.prune(&mut object);
@@ -445,13 +450,13 @@ async fn apply(
     };
     let subject = Subject::new(info, name);
     // A uid restricts the request to an existing object.
-    let may_create = whole && stored::meta(&configuration, "uid").is_empty();
+    let may_create = is_whole_object && stored::meta(&configuration, "uid").is_empty();
 
     // Try to update the object, and create it if it does not exist.
     for _ in 0..MAX_ATTEMPTS {
         match change(state, target, name, options, parts, &manager, &merge).await {
             Err(ApiError::NotFound(missing)) if may_create && missing.plural == info.plural => {}
-            changed => return changed,
+            update_outcome => return update_outcome,
         }
         let collection = Target { name: None, ..target.clone() };
         allowed(&parts.extensions, Verb::Create, collection.on(), Some(subject.clone()))?;
@@ -459,7 +464,7 @@ async fn apply(
         match insert(state, target, options, parts, &manager, decode_request).await {
             // Another request has just created the object, so update it in the next round.
             Err(ApiError::AlreadyExists(_)) => {}
-            created => return created,
+            create_outcome => return create_outcome,
         }
     }
     Err(too_busy(subject))
@@ -491,17 +496,18 @@ async fn change(
     let subject = Subject::new(info, name);
     let key = info.key(target.namespace_text(), name);
     // Reads the stored object, applies the update, runs all checks and builds the transaction.
-    let compute = async |consistency| -> Result<Computed, ApiError> {
+    let compute_update = async |consistency| -> Result<Computed, ApiError> {
         let current = stored::get(&state.objects, target.kind, &key, consistency).await?;
         let current = current.ok_or_else(|| ApiError::NotFound(subject.clone()))?;
         let Incoming { object: mut new, mut warnings } = desired(&current)?;
         match_url(target, &mut new)?;
         preconditions(&subject, &current, &new)?;
-        let owners = if target.part == Part::Whole { new["metadata"]["managedFields"].clone() } else { Value::Null };
+        let requested_managed_fields =
+            if target.part == Part::Whole { new["metadata"]["managedFields"].clone() } else { Value::Null };
         let mut object = merged(target, &subject, &current.object, new)?;
         unreadable::replace(&subject, &current.object, &mut object, state.clock.now())?;
         manager
-            .record(&current.object, &owners, &mut object)
+            .record(&current.object, &requested_managed_fields, &mut object)
             .map_err(|message| ApiError::Conflict { subject: subject.clone(), message })?;
 
         // Check that the result is valid, that the caller may write it, and that the hub admits it.
@@ -522,8 +528,8 @@ async fn change(
         if !is_administrator {
             warnings.extend(state.namespaces.grant_warnings(info, &object, Some(&current.object)));
         }
-        let written = (&object, Some(&current.object));
-        let grant = Box::pin(identities::admit(state, &parts.extensions, info, written, &mut warnings)).await?;
+        let new_and_old = (&object, Some(&current.object));
+        let grant = Box::pin(identities::admit(state, &parts.extensions, info, new_and_old, &mut warnings)).await?;
 
         // Build the transaction, unless there is nothing to write.
         let txn = if dry_run || stored::same(&object, &current.object) {
@@ -538,18 +544,18 @@ async fn change(
             let mut txn = Txn::replace(key.clone(), current.revision, value);
             txn.compares.extend(admitted.compares);
             txn.ops.extend(admitted.ops.into_iter().chain(grant));
-            Box::pin(trust::withdraw(&state.objects, &parts.extensions, info, written, &mut txn)).await?;
+            Box::pin(trust::withdraw(&state.objects, &parts.extensions, info, new_and_old, &mut txn)).await?;
             Some(txn)
         };
         Ok(Computed { object, warnings, revision: current.revision, txn })
     };
-    for round in 0..MAX_ATTEMPTS {
+    for attempt in 0..MAX_ATTEMPTS {
         // The local replica may be stale, and only a transaction would reveal that. A refusal, or an update that writes
         // nothing, is therefore computed again from a linearizable read.
-        let from_replica = if round == 0 { compute(Consistency::Stale).await.ok() } else { None };
+        let from_replica = if attempt == 0 { compute_update(Consistency::Stale).await.ok() } else { None };
         let Computed { mut object, warnings, revision, txn } = match from_replica {
             Some(computed) if computed.txn.is_some() => computed,
-            _ => compute(Consistency::Linearizable).await?,
+            _ => compute_update(Consistency::Linearizable).await?,
         };
         let revision = match txn {
             None => revision,
@@ -621,7 +627,7 @@ fn merged(target: &Target, subject: &Subject, old: &Value, mut new: Value) -> Re
 
     // The generation increases when the spec changes or a retry is requested.
     let generation = old.pointer("/metadata/generation").and_then(Value::as_i64);
-    let spec_changed = old.get("spec") != new.get("spec") || requests_retry(target, old, &new);
+    let starts_generation = old.get("spec") != new.get("spec") || requests_retry(target, old, &new);
     let fields = metadata(&mut new)?;
     // The hub manages these fields, so the stored values replace whatever the client has sent.
     for field in ["uid", "creationTimestamp", "deletionTimestamp", "deletionGracePeriodSeconds", "generateName"] {
@@ -634,14 +640,18 @@ fn merged(target: &Target, subject: &Subject, old: &Value, mut new: Value) -> Re
         fields.remove(field);
     }
     match generation {
-        Some(generation) => fields.insert("generation".into(), json!(generation + i64::from(spec_changed))),
+        Some(generation) => fields.insert("generation".into(), json!(generation + i64::from(starts_generation))),
         None => fields.remove("generation"),
     };
     if stored::is_deleting(old) {
-        let before = stored::finalizers(old);
-        if let Some(added) = stored::finalizers(&new).into_iter().find(|finalizer| !before.contains(finalizer)) {
-            let message =
-                format!("no new finalizers can be added to an object that is being deleted: {}", printable(added));
+        let old_finalizers = stored::finalizers(old);
+        if let Some(added_finalizer) =
+            stored::finalizers(&new).into_iter().find(|finalizer| !old_finalizers.contains(finalizer))
+        {
+            let message = format!(
+                "no new finalizers can be added to an object that is being deleted: {}",
+                printable(added_finalizer)
+            );
             return Err(ApiError::invalid(subject.clone(), "metadata.finalizers", message));
         }
     }

@@ -68,15 +68,19 @@ async fn cut_over(state: &ApiState, info: &KindInfo, name: &str) -> Result<Optio
         _ => return Ok(None),
     };
     let kind = info.singular;
-    let quoted = sql_literal(name);
-    let sql =
-        format!("select distinct namespace, dataset, storage from homes where kind = 'mirror' and {kind} = {quoted}");
+    let name_literal = sql_literal(name);
+    let sql = format!(
+        "select distinct namespace, dataset, storage from homes where kind = 'mirror' and {kind} = {name_literal}"
+    );
     let answer = state.catalog.query(&sql, Format::Json, &RowFilter::All).await?;
     let mirrors: Vec<Mirror> =
         serde_json::from_slice(&answer.bytes).map_err(|error| ApiError::Internal { message: error.to_string() })?;
     for Mirror { namespace, dataset, storage } in mirrors {
-        let found = state.objects.get::<Dataset>(&namespace, &dataset, fluvial_raft::Consistency::Stale).await?;
-        if found.is_some_and(|found| found.object.cutover().is_some_and(|cutover| cutover.storage == storage)) {
+        let stored_dataset =
+            state.objects.get::<Dataset>(&namespace, &dataset, fluvial_raft::Consistency::Stale).await?;
+        if stored_dataset.is_some_and(|stored_dataset| {
+            stored_dataset.object.cutover().is_some_and(|cutover| cutover.storage == storage)
+        }) {
             return Ok(Some(format!(
                 "{kind} {name} holds the source of a dataset that was cut over: {effect}; cut over to another Storage"
             )));

@@ -37,23 +37,23 @@ fn warning(info: &KindInfo, binding: &Value, user: &str) -> Option<String> {
 /// may not list, are only counted.
 pub(crate) async fn warnings(objects: &Objects, extensions: &Extensions, user: &str) -> Vec<String> {
     let mut lines = Vec::new();
-    let mut unnamed = 0;
+    let mut unnamed_count = 0;
     for info in [ClusterRoleBinding::INFO, RoleBinding::INFO] {
         let warn_of_page = |page: Vec<KeyValue>| {
             for binding in page.iter().filter_map(|kv| serde_json::from_slice::<Value>(&kv.value).ok()) {
                 let Some(line) = warning(&info, &binding, user) else { continue };
                 let namespace = stored::meta(&binding, "namespace");
-                let on = ActionTarget::Resource {
+                let action_target = ActionTarget::Resource {
                     group: info.group,
                     resource: info.plural,
                     subresource: "",
                     namespace,
                     name: "",
                 };
-                if lines.len() < MAX_NAMED && allowed(extensions, Verb::List, on, None).is_ok() {
+                if lines.len() < MAX_NAMED && allowed(extensions, Verb::List, action_target, None).is_ok() {
                     lines.push(line);
                 } else {
-                    unnamed += 1;
+                    unnamed_count += 1;
                 }
             }
         };
@@ -61,8 +61,8 @@ pub(crate) async fn warnings(objects: &Objects, extensions: &Extensions, user: &
             lines.push(format!("the user's {} could not be listed: {error}", info.plural));
         }
     }
-    if unnamed > 0 {
-        lines.push(format!("{unnamed} more bindings name this user: see fluvial get rolebindings -A -o wide"));
+    if unnamed_count > 0 {
+        lines.push(format!("{unnamed_count} more bindings name this user: see fluvial get rolebindings -A -o wide"));
     }
     lines
 }

@@ -65,16 +65,22 @@ impl Changes {
         head: &Head,
         status: &'a DatasetStatus,
     ) -> Result<Vec<(Option<&'a Version>, &'a Version)>, Failure> {
-        let is_newer_than_requested = self.scope.asks_for_earlier_time("from_version", status);
+        let asks_before_first_version = self.scope.asks_for_earlier_time("from_version", status);
         let mut requested_versions =
             |column| self.scope.asks_for(column).then(|| self.scope.versions(column, head, status)).transpose();
         let old_versions = requested_versions("from_version")?;
         let new_versions = requested_versions("to_version")?;
         let mut pairs = Vec::new();
-        for to in new_versions.unwrap_or_else(|| status.current_version().into_iter().collect()) {
-            let previous = status.versions.iter().rfind(|version| version.number < to.number);
-            pairs.extend(old_versions.as_deref().unwrap_or(previous.as_slice()).iter().map(|from| (Some(*from), to)));
-            pairs.extend(is_newer_than_requested.then_some((None, to)));
+        for new_version in new_versions.unwrap_or_else(|| status.current_version().into_iter().collect()) {
+            let previous = status.versions.iter().rfind(|version| version.number < new_version.number);
+            pairs.extend(
+                old_versions
+                    .as_deref()
+                    .unwrap_or(previous.as_slice())
+                    .iter()
+                    .map(|old_version| (Some(*old_version), new_version)),
+            );
+            pairs.extend(asks_before_first_version.then_some((None, new_version)));
         }
         Ok(pairs)
     }
@@ -137,11 +143,11 @@ impl Comparison {
     /// The next file or link that differs between the two versions. Changes of directories are skipped.
     fn next_row(&mut self, reading: &Reading) -> Result<Option<ChangeRow>, ReadError> {
         // Without an old version, the old side is the empty tree, whose block is built here instead of read.
-        let get = |hash: &BlockHash| match self.from {
+        let read_block = |hash: &BlockHash| match self.from {
             None if *hash == self.old.root.block() => Some(empty_tree().1),
             _ => reading.block(hash),
         };
-        while let Some(difference) = self.differences.next(&get)? {
+        while let Some(difference) = self.differences.next(&read_block)? {
             let Some(Difference { path, change }) = difference.ignoring_unknown_digests() else { continue };
             let (old, new) = match change {
                 Change::Added(entry) => (None, Some(entry)),

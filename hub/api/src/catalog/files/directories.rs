@@ -159,22 +159,27 @@ impl Directories {
         while let Some(frame) = self.stack.last_mut() {
             let node = frame.node.take().map_or_else(|| self.reading.node(frame.hash), Ok)?;
             frame.node = Some(Arc::clone(&node));
-            let at = frame.next;
+            let position = frame.next;
             let depth = frame.depth;
             frame.next += 1;
             match &*node {
                 // A large directory is split over child blocks by name. Enter only those whose range of names may
                 // match.
-                Node::Index { children, .. } if at < children.len() => {
+                Node::Index { children, .. } if position < children.len() => {
                     let directory = frame.directory.clone();
-                    let until = children.get(at + 1).map(|next| next.first.as_str());
-                    let from = &children[at].first;
-                    if self.wanted.prefixes.iter().all(|prefix| prefix.allows_names(&directory, from, until)) {
-                        self.descend(children[at].block, directory, depth);
+                    let next_child_name = children.get(position + 1).map(|next| next.first.as_str());
+                    let first_name = &children[position].first;
+                    if self
+                        .wanted
+                        .prefixes
+                        .iter()
+                        .all(|prefix| prefix.allows_names(&directory, first_name, next_child_name))
+                    {
+                        self.descend(children[position].block, directory, depth);
                     }
                 }
-                Node::Page(entries) if at < entries.len() => {
-                    let PageEntry { name, item: Item::Directory { block, .. } } = &entries[at] else { continue };
+                Node::Page(entries) if position < entries.len() => {
+                    let PageEntry { name, item: Item::Directory { block, .. } } = &entries[position] else { continue };
                     let directory = [frame.directory.as_str(), name, "/"].concat();
                     if self.wanted.prefixes.iter().all(|prefix| prefix.allows(&directory)) {
                         let path = [frame.directory.as_str(), name].concat();

@@ -89,9 +89,9 @@ impl Entries {
             // the way to that copy, and source files that both copies lack.
             let is_loss: Filter = |reason| reason == FileReason::MetadataDropped;
             let is_left_out: Filter = FileReason::is_left_out;
-            let inherited = account.inherited_losses.keys().map(|root| (root, Some(is_loss)));
-            let own = [(&account.source_rows_root, Some(is_left_out)), (&account.rows_root, None)];
-            for (root, concerns_copy) in inherited.chain(own) {
+            let inherited_reports = account.inherited_losses.keys().map(|root| (root, Some(is_loss)));
+            let own_reports = [(&account.source_rows_root, Some(is_left_out)), (&account.rows_root, None)];
+            for (root, concerns_copy) in inherited_reports.chain(own_reports) {
                 let Ok(root) = root.parse::<Root>() else { continue };
                 let reading = Arc::clone(&self.reading);
                 let lines = Box::new(file_report::read(root, move |hash| reading.block(hash)));

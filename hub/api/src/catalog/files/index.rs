@@ -202,29 +202,31 @@ impl IndexReader {
             Key::Patterns(patterns) => self.matching(patterns)?,
             Key::Parts(parts, limit) => self.containing(parts, *limit)?,
         };
-        let Some(mut waiting) = pages else { return Ok(None) };
+        let Some(mut unvisited_blocks) = pages else { return Ok(None) };
         let limit = if let Key::Parts(_, Some(limit)) = key { *limit } else { usize::MAX };
-        let is_partial = waiting.len() >= limit;
-        let mut found = Candidates { datasets: datasets_at(&self.0, None)?, is_partial, ..Candidates::default() };
+        let is_partial = unvisited_blocks.len() >= limit;
+        let mut candidates = Candidates { datasets: datasets_at(&self.0, None)?, is_partial, ..Candidates::default() };
         // Walk up from the matching pages, and collect every block above them and the datasets at the top.
-        let mut seen = HashSet::new();
-        while let Some(id) = waiting.pop() {
-            if seen.insert(id) {
-                found.blocks.extend(block_hash(&self.0, id)?);
-                found.datasets.extend(datasets_at(&self.0, Some(id))?);
-                if found.datasets.len() >= limit {
-                    found.datasets.truncate(limit);
-                    return Ok(Some(Candidates { is_partial: true, ..found }));
+        let mut visited_blocks = HashSet::new();
+        while let Some(id) = unvisited_blocks.pop() {
+            if visited_blocks.insert(id) {
+                candidates.blocks.extend(block_hash(&self.0, id)?);
+                candidates.datasets.extend(datasets_at(&self.0, Some(id))?);
+                if candidates.datasets.len() >= limit {
+                    candidates.datasets.truncate(limit);
+                    return Ok(Some(Candidates { is_partial: true, ..candidates }));
                 }
 
                 // Continue with the block's parents, but give up if the walk has found too many matches.
                 match self.ids("SELECT parent FROM edges WHERE child = ?1", [id])? {
-                    Some(parents) if seen.len() + found.datasets.len() <= MAX_MATCHES => waiting.extend(parents),
+                    Some(parents) if visited_blocks.len() + candidates.datasets.len() <= MAX_MATCHES => {
+                        unvisited_blocks.extend(parents);
+                    }
                     _ => return Ok(None),
                 }
             }
         }
-        Ok(Some(found))
+        Ok(Some(candidates))
     }
 
     /// Runs a query for block ids. Returns `None` if it reaches `MAX_MATCHES` rows.
@@ -263,24 +265,26 @@ impl IndexReader {
         let mut seeks = 0;
         for pattern in patterns.iter().map(|pattern| pattern.to_ascii_lowercase()) {
             // Each item holds a prefix of indexed names and the part of the pattern that is still to be matched.
-            let mut waiting = vec![(String::new(), pattern.as_str())];
-            while let Some((start, rest)) = waiting.pop() {
+            let mut branches = vec![(String::new(), pattern.as_str())];
+            while let Some((name_prefix, rest)) = branches.pop() {
                 let (literal, rest) = rest.split_at(patterns::prefix(rest).len());
-                let start = start + literal;
+                let name_prefix = name_prefix + literal;
 
                 // At a `_`, branch to every possible next character. At the pattern's end, look up the exact name. At a
                 // `%`, scan all names with the prefix.
-                let found = if let Some(rest) = rest.strip_prefix('_') {
-                    waiting.extend(self.continuations(&start)?.into_iter().map(|longer| (longer, rest)));
+                let matching_pages = if let Some(rest) = rest.strip_prefix('_') {
+                    branches.extend(
+                        self.continuations(&name_prefix)?.into_iter().map(|longer_prefix| (longer_prefix, rest)),
+                    );
                     Some(Vec::new())
                 } else if rest.is_empty() {
-                    self.ids("SELECT block FROM names WHERE key = ?1", [&start])?
+                    self.ids("SELECT block FROM names WHERE key = ?1", [&name_prefix])?
                 } else {
-                    self.ids(SCAN, [&start, &pattern])?
+                    self.ids(SCAN, [&name_prefix, &pattern])?
                 };
                 seeks += 1;
-                match found {
-                    Some(found) if pages.len() + seeks < MAX_MATCHES => pages.extend(found),
+                match matching_pages {
+                    Some(matching_pages) if pages.len() + seeks < MAX_MATCHES => pages.extend(matching_pages),
                     _ => return Ok(None),
                 }
             }
@@ -294,10 +298,10 @@ impl IndexReader {
             "SELECT substr(key, 1, length(?1) + 1) FROM names \
              WHERE key > coalesce(?2 || x'ff', ?1) AND key < ?1 || x'ff' ORDER BY key LIMIT 1",
         )?;
-        let mut found: Vec<String> = Vec::new();
-        while let Some(next) = select.query_row((start, found.last()), |row| row.get(0)).optional()? {
-            found.push(next);
+        let mut prefixes: Vec<String> = Vec::new();
+        while let Some(next) = select.query_row((start, prefixes.last()), |row| row.get(0)).optional()? {
+            prefixes.push(next);
         }
-        Ok(found)
+        Ok(prefixes)
     }
 }

@@ -117,28 +117,28 @@ impl<'a> IndexWriter<'a> {
         let mut select = db.prepare_cached("SELECT block, twin FROM heads WHERE namespace = ?1 AND dataset = ?2")?;
         let row: Option<(Option<i64>, Option<i64>)> =
             select.query_row([namespace, name], |row| row.try_into()).optional()?;
-        // In `old` and `new`, `None` means no row, and `Some(None)` a version that could not be indexed.
-        let old = row.map(|(block, _)| block);
+        // In `old_head` and `new_head`, `None` means no row, and `Some(None)` a version that could not be indexed.
+        let old_head = row.map(|(block, _)| block);
         let twin = row.and_then(|(_, twin)| twin);
-        let new = root.map(|root| root.parse().map_or(Ok(None), |top| self.add(top))).transpose()?;
-        if new == old {
+        let new_head = root.map(|root| root.parse().map_or(Ok(None), |top| self.add(top))).transpose()?;
+        if new_head == old_head {
             return Ok(());
         }
         db.prepare_cached("DELETE FROM heads WHERE namespace = ?1 AND dataset = ?2")?.execute([namespace, name])?;
-        if let Some(block) = new {
-            let old = old.flatten();
+        if let Some(block) = new_head {
+            let old_head = old_head.flatten();
             // Choose the twin: the dataset's last version of the other sort (with or without digests). It stays
             // indexed, because the next version of that sort will share most of its blocks.
-            let twin = match (self.is_digested(old)?, self.is_digested(block)?) {
-                (Some(true), Some(false)) => old,
+            let twin = match (self.is_digested(old_head)?, self.is_digested(block)?) {
+                (Some(true), Some(false)) => old_head,
                 // The old version becomes the twin only if the dataset already has one, because a dataset that is
                 // copied just once needs no twin.
-                (Some(false), Some(true)) => twin.and(old),
+                (Some(false), Some(true)) => twin.and(old_head),
                 _ => twin,
             };
             db.prepare_cached("INSERT INTO heads VALUES (?1, ?2, ?3, ?4)")?.execute((namespace, name, block, twin))?;
         }
-        self.release(old.flatten().into_iter().chain(twin).collect())
+        self.release(old_head.flatten().into_iter().chain(twin).collect())
     }
 
     /// Whether all files below the block `id` have digests. Returns `None` if there is no such block.
@@ -166,8 +166,8 @@ impl<'a> IndexWriter<'a> {
     fn add(&mut self, top: BlockHash) -> Result<Option<i64>, IndexError> {
         // Each block is taken from the stack twice: first without its node, to be read, and then with its node, to be
         // inserted once its children are indexed.
-        let mut waiting = vec![(top, None::<Node>)];
-        while let Some((hash, node)) = waiting.pop() {
+        let mut stack = vec![(top, None::<Node>)];
+        while let Some((hash, node)) = stack.pop() {
             if let Some(node) = node {
                 // Second visit: insert the block. It is digested if its own files and all of its children have digests.
                 let lacks_digest = |item: &Item| matches!(item, Item::File(file) if file.digest.is_none());
@@ -187,24 +187,24 @@ impl<'a> IndexWriter<'a> {
             } else if block_id(self.db, &hash)?.is_none() {
                 // First visit: read the block, and schedule its children before its second visit.
                 let Some(node) = self.node(&hash) else { return Ok(None) };
-                let below = node.below();
-                waiting.push((hash, Some(node)));
-                waiting.extend(below.into_iter().rev().map(|child| (child, None)));
+                let child_hashes = node.below();
+                stack.push((hash, Some(node)));
+                stack.extend(child_hashes.into_iter().rev().map(|child| (child, None)));
             }
         }
         Ok(block_id(self.db, &top)?)
     }
 
     /// Removes these blocks and their descendants from the index, unless something else still uses them.
-    fn release(&mut self, mut waiting: Vec<i64>) -> Result<(), IndexError> {
+    fn release(&mut self, mut block_ids: Vec<i64>) -> Result<(), IndexError> {
         let db = self.db;
         let mut delete = db.prepare_cached(&format!("DELETE FROM blocks WHERE id = ?1 AND {IS_UNUSED}"))?;
         let mut unlink = db.prepare_cached("DELETE FROM edges WHERE parent = ?1 RETURNING child")?;
-        while let Some(id) = waiting.pop() {
+        while let Some(id) = block_ids.pop() {
             let Some(hash) = block_hash(db, id)? else { continue };
             if delete.execute([id])? > 0 {
                 db.prepare_cached("DELETE FROM page_words WHERE rowid = ?1")?.execute([id])?;
-                waiting.extend(unlink.query_map([id], |row| row.get(0))?.collect::<Result<Vec<i64>, _>>()?);
+                block_ids.extend(unlink.query_map([id], |row| row.get(0))?.collect::<Result<Vec<i64>, _>>()?);
                 // If the block can no longer be read, its keys stay in the index. They match nothing, because its id is
                 // never reused.
                 if let Some(node) = self.node(&hash) {

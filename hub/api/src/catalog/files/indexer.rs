@@ -49,18 +49,18 @@ pub fn run_indexer(index: Arc<FileIndex>, mut shutdown: BoxFuture<'static, ()>) 
         while tokio::time::timeout(pause, &mut shutdown).await.is_err() {
             // Run one pass on a blocking thread, which returns the indexer with its outcome. A shutdown asks the pass
             // to stop, and waits a limited time for it.
-            let stopped = Arc::clone(&stop.0);
-            let mut pass = pin!(fluvial_runtime::spawn_blocking(move || (indexer.pass(&stopped), indexer)));
-            let ended = tokio::select! {
-                ended = &mut pass => ended,
+            let stop_flag = Arc::clone(&stop.0);
+            let mut pass = pin!(fluvial_runtime::spawn_blocking(move || (indexer.pass(&stop_flag), indexer)));
+            let pass_result = tokio::select! {
+                pass_result = &mut pass => pass_result,
                 () = &mut shutdown => {
                     stop.0.store(true, Ordering::Relaxed);
-                    let Ok(ended) = tokio::time::timeout(STOP_TIMEOUT, pass).await else { return };
-                    ended
+                    let Ok(pass_result) = tokio::time::timeout(STOP_TIMEOUT, pass).await else { return };
+                    pass_result
                 }
             };
-            let Ok((outcome, returned)) = ended else { return };
-            indexer = returned;
+            let Ok((outcome, returned_indexer)) = pass_result else { return };
+            indexer = returned_indexer;
             if stop.0.load(Ordering::Relaxed) {
                 break;
             }
@@ -95,7 +95,8 @@ impl Indexer {
     /// Brings the index up to date with the catalog. Rebuilds an index that is damaged or has another format.
     pub fn pass(&mut self, stopped: &AtomicBool) -> Result<(), IndexError> {
         // Try to update the existing index, unless it is marked as damaged, is missing, or fails its checksum.
-        if !self.index.is_damaged.swap(false, Ordering::Relaxed) && self.index.path.exists() && self.verify() {
+        let was_marked_damaged = self.index.is_damaged.swap(false, Ordering::Relaxed);
+        if !was_marked_damaged && self.index.path.exists() && self.verify() {
             match self.update(stopped) {
                 Err(IndexError::Format(_)) => {}
                 Err(IndexError::Database(error)) if is_damage(&error) => {
@@ -150,16 +151,17 @@ impl Indexer {
     /// it also retries the versions that could not be indexed.
     fn update(&mut self, stopped: &AtomicBool) -> Result<(), IndexError> {
         let db = self.db.take().map_or_else(|| index_writer::open(&self.index), Ok)?;
-        let path = self.index.source.path();
-        let catalog = CatalogReader::open(&path)?;
+        let catalog_path = self.index.source.path();
+        let catalog = CatalogReader::open(&catalog_path)?;
         let revision = catalog.revision()?;
 
-        // `changed` is `None` if the changes are unknown: the index has no position yet, or the history is too short.
-        let changed = self.index.revision_in(&path).map_or(Ok(None), |since| heads::changed(&catalog, since))?;
+        // `None` if the changes are unknown: the index has no position yet, or the history is too short.
+        let changed_datasets =
+            self.index.revision_in(&catalog_path).map_or(Ok(None), |since| heads::changed(&catalog, since))?;
         let mut writer = IndexWriter::begin(&db, &self.index, stopped)?;
         let started = Instant::now();
-        let is_retry = changed.is_none() || started >= self.next_retry;
-        if let Some(mut names) = changed {
+        let is_retry = changed_datasets.is_none() || started >= self.next_retry;
+        if let Some(mut names) = changed_datasets {
             if is_retry {
                 names.extend(datasets_at(&db, None)?);
             }
@@ -171,7 +173,7 @@ impl Indexer {
         if is_retry {
             self.next_retry = Instant::now() + (started.elapsed() * PAUSE_FACTOR).clamp(RETRY, RETRY * PAUSE_FACTOR);
         }
-        *self.index.position.locked() = Some((path, revision));
+        *self.index.position.locked() = Some((catalog_path, revision));
         self.db = Some(db);
         Ok(())
     }
@@ -190,25 +192,25 @@ fn refresh(catalog: &CatalogReader, writer: &mut IndexWriter<'_>, names: &[Datas
 /// index's position.
 fn refresh_all(catalog: &CatalogReader, db: &Connection, writer: &mut IndexWriter<'_>) -> Result<(), IndexError> {
     let mut page = heads::after(catalog, &DatasetName::default())?;
-    while let Some(last) = page.last() {
+    while let Some(last_head) = page.last() {
         for head in &page {
             writer.set_head(&head.name, head.root.as_deref())?;
             writer.set_texts(&head.name, heads::dataset(catalog, &head.name)?.as_ref())?;
         }
-        page = heads::after(catalog, &last.name)?;
+        page = heads::after(catalog, &last_head.name)?;
     }
 
     // Remove the datasets that are in the index but no longer in the catalog.
-    let mut deleted = Vec::new();
+    let mut deleted_datasets = Vec::new();
     for name in db
         .prepare("SELECT namespace, dataset FROM documents UNION SELECT namespace, dataset FROM heads")?
         .query_map([], |row| DatasetName::try_from(row))?
     {
         let name = name?;
         if heads::get(catalog, &name)?.is_none() {
-            deleted.push(name);
+            deleted_datasets.push(name);
         }
     }
-    refresh(catalog, writer, &deleted)?;
+    refresh(catalog, writer, &deleted_datasets)?;
     writer.remove_unused()
 }

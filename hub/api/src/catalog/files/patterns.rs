@@ -22,12 +22,12 @@ pub(super) fn prefix(pattern: &str) -> &str {
 /// least one of the results. There can be several, because a wildcard may also match a slash.
 pub(super) fn of_name(pattern: &str) -> Vec<String> {
     // The name can only match what follows the last slash, and of that only the part from the last `%` on.
-    let last = pattern.rsplit('/').next().unwrap_or_default();
-    let last = &last[last.rfind('%').unwrap_or(0)..];
+    let name_pattern = pattern.rsplit('/').next().unwrap_or_default();
+    let name_pattern = &name_pattern[name_pattern.rfind('%').unwrap_or(0)..];
 
     // Each `_` may match a slash, in which case the name begins after it.
-    let shorter = last.match_indices('_').map(|(at, _)| &last[at + 1..]);
-    std::iter::once(last).chain(shorter).map(str::to_owned).collect()
+    let suffixes = name_pattern.match_indices('_').map(|(offset, _)| &name_pattern[offset + 1..]);
+    std::iter::once(name_pattern).chain(suffixes).map(str::to_owned).collect()
 }
 
 /// A case-insensitive regular expression that matches whatever any of the `LIKE` patterns matches.

@@ -83,48 +83,53 @@ fn test(column: &str, operator: &Op) -> Option<Test> {
     };
     let narrows = match test {
         Test::Like | Test::Glob => ["path", "name", "parent"].contains(&column),
-        _ if is_number(column) => true,
-        Test::Equal => ["namespace", "dataset", "path", "name", "parent", "digest"].contains(&column),
-        _ => test == Test::NotEqual && ["namespace", "dataset"].contains(&column),
+        Test::Equal => {
+            is_number(column) || ["namespace", "dataset", "path", "name", "parent", "digest"].contains(&column)
+        }
+        Test::NotEqual => is_number(column) || ["namespace", "dataset"].contains(&column),
+        _ => is_number(column),
     };
     narrows.then_some(test)
 }
 
 /// Implements SQLite's `xBestIndex`: picks the constraints that the scan applies, and estimates the cost.
 pub(super) fn choose(table: &Table, info: &mut IndexInfo) -> rusqlite::Result<()> {
-    let name = |column: usize| table.columns[column].name;
+    let column_name = |column: usize| table.columns[column].name;
 
     // Collect the constraints that can narrow the scan, each with its position among SQLite's constraints.
-    let mut chosen: Vec<(usize, Term)> = Vec::new();
+    let mut chosen_terms: Vec<(usize, Term)> = Vec::new();
     for (constraint_index, constraint) in info.constraints().enumerate() {
         let Ok(column) = usize::try_from(constraint.column()) else { continue };
-        let Some(test) = test(name(column), &constraint.operator()) else { continue };
-        if constraint.is_usable() && (is_version(name(column)) || info.collation(constraint_index)? == "BINARY") {
-            chosen.push((constraint_index, (column, test, info.rhs_value(constraint_index)?.is_some())));
-        } else if is_version(name(column)) {
-            chosen.push((constraint_index, (column, Test::Later, false)));
+        let Some(test) = test(column_name(column), &constraint.operator()) else { continue };
+        if constraint.is_usable() && (is_version(column_name(column)) || info.collation(constraint_index)? == "BINARY")
+        {
+            chosen_terms.push((constraint_index, (column, test, info.rhs_value(constraint_index)?.is_some())));
+        } else if is_version(column_name(column)) {
+            chosen_terms.push((constraint_index, (column, Test::Later, false)));
         }
     }
     // Put the conditions on versions first: SQLite can omit its own check only for the first 16 arguments.
-    chosen.sort_by_key(|(_, (column, test, _))| (*test == Test::Later, !is_version(name(*column))));
+    chosen_terms.sort_by_key(|(_, (column, test, _))| (*test == Test::Later, !is_version(column_name(*column))));
 
     // Ask SQLite to pass the known values as arguments. It must not check `=` on a version again, because the value may
     // be a tag.
     for (argument, (constraint_index, (column, test, _))) in
-        (1..).zip(&chosen).filter(|(_, (_, (_, test, _)))| *test != Test::Later)
+        (1..).zip(&chosen_terms).filter(|(_, (_, (_, test, _)))| *test != Test::Later)
     {
         let mut usage = info.constraint_usage(*constraint_index);
         usage.set_argv_index(argument);
-        usage.set_omit(is_version(name(*column)) && *test == Test::Equal);
+        usage.set_omit(is_version(column_name(*column)) && *test == Test::Equal);
     }
 
     // Record the plan for `bind`, and report its cost.
-    let terms: Vec<Term> = chosen.into_iter().map(|(_, term)| term).collect();
-    let reads_version = (0..table.columns.len()).any(|at| info.col_used() & (1 << at) != 0 && is_version(name(at)));
-    if reads_version && !terms.iter().any(|(column, ..)| is_version(name(*column))) {
+    let terms: Vec<Term> = chosen_terms.into_iter().map(|(_, term)| term).collect();
+    let reads_version =
+        (0..table.columns.len()).any(|column| info.col_used() & (1 << column) != 0 && is_version(column_name(column)));
+    if reads_version && !terms.iter().any(|(column, ..)| is_version(column_name(*column))) {
         info.set_idx_num(READS_UNCHOSEN_VERSION);
     }
-    let (cost, rows) = estimate(&terms.iter().map(|(column, test, _)| (name(*column), *test)).collect::<Vec<_>>());
+    let (cost, rows) =
+        estimate(&terms.iter().map(|(column, test, _)| (column_name(*column), *test)).collect::<Vec<_>>());
     info.set_estimated_cost(cost);
     info.set_estimated_rows(rows);
     info.set_idx_str(&serde_json::to_string(&terms).map_err(|error| rusqlite::Error::ModuleError(error.to_string()))?);
@@ -147,9 +152,9 @@ fn estimate(terms: &[(&str, Test)]) -> (f64, i64) {
     if terms.iter().any(|(column, _)| is_version(column)) {
         // The plan has a condition on the version. Its relative size is 15, less 2 for each narrowing condition.
         let savings = [(is_lookup, 2), (is_fixed("dataset"), 2), (is_fixed("namespace"), 2)];
-        let size = 15 - savings.iter().filter(|(applies, _)| *applies).map(|(_, saving)| saving).sum::<i32>();
+        let relative_size = 15 - savings.iter().filter(|(applies, _)| *applies).map(|(_, saving)| saving).sum::<i32>();
         // SQLite keeps four significant bits of a cost below 2e9, but only one bit of a higher cost.
-        return (f64::from(size << 26), i64::from(size << 6));
+        return (f64::from(relative_size << 26), i64::from(relative_size << 6));
     }
 
     // The plan reads current versions. The more its conditions narrow the scan, the lower its cost.

@@ -66,38 +66,38 @@ impl Searcher<'_> {
     fn datasets(&self) -> Result<Vec<DatasetHit>, Failure> {
         let query = Query::new(&self.request.text);
         let mut hits = Vec::new();
-        let mut seen = BTreeSet::new();
-        // `check` adds a dataset to `hits` if it matches, and returns the number of hits so far.
-        let mut check = |name: DatasetName| {
+        let mut checked_datasets = BTreeSet::new();
+        // `check_dataset` adds a dataset to `hits` if it matches, and returns the number of hits so far.
+        let mut check_dataset = |name: DatasetName| {
             self.reading.check_deadline()?;
-            if self.is_searched(&name) && seen.insert(name.clone()) {
+            if self.is_searched(&name) && checked_datasets.insert(name.clone()) {
                 hits.extend(self.hit(&query, &name)?);
             }
             Ok::<_, Failure>(hits.len())
         };
 
         // Use the index only if the datasets that changed since its last update are known too.
-        let indexed = self.reading.changed_datasets().and_then(|changed| {
-            Some((changed, self.reading.ask_index(|index| Candidates::find(index.connection(), &query))?))
+        let index_lookup = self.reading.changed_datasets().and_then(|changed_datasets| {
+            Some((changed_datasets, self.reading.ask_index(|index| Candidates::find(index.connection(), &query))?))
         });
-        if let Some((changed, mut candidates)) = indexed {
+        if let Some((changed_datasets, mut candidates)) = index_lookup {
             let mut hit_count = 0;
             // The index does not cover the latest writes, so those datasets are always checked.
-            changed.iter().try_for_each(|name| check(name.clone()).map(|total| hit_count = total))?;
+            changed_datasets.iter().try_for_each(|name| check_dataset(name.clone()).map(|total| hit_count = total))?;
 
             // Then check the index's candidates, best first, until there are enough hits.
-            let enough = hit_count + self.limit + SPARE_CANDIDATES;
-            while hit_count < enough {
+            let wanted_hits = hit_count + self.limit + SPARE_CANDIDATES;
+            while hit_count < wanted_hits {
                 let next = self.reading.ask_index(|index| candidates.next(index.connection(), self));
                 let Some(name) = next.ok_or_else(|| self.reading.index_failure())? else { break };
-                hit_count = check(name)?;
+                hit_count = check_dataset(name)?;
             }
         } else {
             // There is no usable index, so check all datasets page by page.
             let mut page = heads::after(&self.reading.catalog.locked(), &DatasetName::default())?;
-            while let Some(last) = page.last().map(|head| head.name.clone()) {
-                page.into_iter().try_for_each(|head| check(head.name).map(drop))?;
-                page = heads::after(&self.reading.catalog.locked(), &last)?;
+            while let Some(last_name) = page.last().map(|head| head.name.clone()) {
+                page.into_iter().try_for_each(|head| check_dataset(head.name).map(drop))?;
+                page = heads::after(&self.reading.catalog.locked(), &last_name)?;
             }
         }
         hits.sort_by_cached_key(|(score, hit)| {
@@ -110,9 +110,10 @@ impl Searcher<'_> {
     /// `None` if the dataset is gone or does not match.
     fn hit(&self, query: &Query, name: &DatasetName) -> Result<Option<(u32, DatasetHit)>, Failure> {
         let Some(mut dataset) = heads::dataset(&self.reading.catalog.locked(), name)? else { return Ok(None) };
-        let described = dataset.status.as_ref().and_then(|status| status.described_version()?.contents_root.as_ref());
-        let described = described.filter(|_| self.reading.filter.shows_contents(&name.0, &name.1));
-        let contents = described.and_then(|root| self.reading.contents(root).ok());
+        let contents_root =
+            dataset.status.as_ref().and_then(|status| status.described_version()?.contents_root.as_ref());
+        let contents_root = contents_root.filter(|_| self.reading.filter.shows_contents(&name.0, &name.1));
+        let contents = contents_root.and_then(|root| self.reading.contents(root).ok());
         let Some((score, matches)) = query.rank(&search::texts(&dataset, contents.as_ref())) else { return Ok(None) };
         let status = dataset.status.unwrap_or_default();
         let hit = DatasetHit {

@@ -62,18 +62,18 @@ impl FileAccess {
     /// The current statement's snapshots of the catalog and the index. The first call opens them.
     pub(super) fn reading(&self) -> Result<Arc<Reading>, Failure> {
         let mut reading = self.reading.locked();
-        if let Some(open) = &*reading {
-            return Ok(Arc::clone(open));
+        if let Some(open_reading) = &*reading {
+            return Ok(Arc::clone(open_reading));
         }
         // `position` is the revision that the index has reached. Read it first, then open the index, then the catalog.
         // The index is then no older than `position` and no newer than the catalog.
         let deadline = self.deadline.locked().clone();
-        let path = self.index.source.path();
-        let position = self.index.revision_in(&path);
+        let catalog_path = self.index.source.path();
+        let position = self.index.revision_in(&catalog_path);
         let reader = IndexReader::open(&self.index, deadline.clone()).ok().flatten();
-        let catalog = CatalogReader::open_snapshot(&path)?;
+        let catalog = CatalogReader::open_snapshot(&catalog_path)?;
         // Forget the position if a rebuild of the index has begun since the position was read.
-        let position = if self.index.revision_in(&path).is_some() { position } else { None };
+        let position = if self.index.revision_in(&catalog_path).is_some() { position } else { None };
         Ok(Arc::clone(reading.insert(Arc::new(Reading {
             position,
             index: Arc::clone(&self.index),
@@ -166,17 +166,17 @@ impl Reading {
                 // A large directory is split into several blocks. Descend into the last one that begins at or before
                 // `name`.
                 Node::Index { children, .. } => {
-                    let before = &children[..children.partition_point(|child| child.first.as_str() <= name)];
-                    let Some(child) = before.last() else { return Ok(None) };
+                    let earlier_children = &children[..children.partition_point(|child| child.first.as_str() <= name)];
+                    let Some(child) = earlier_children.last() else { return Ok(None) };
                     block = child.block.hash;
                 }
                 Node::Page(entries) => {
-                    let Ok(at) = entries.binary_search_by(|entry| entry.name.as_str().cmp(name)) else {
+                    let Ok(position) = entries.binary_search_by(|entry| entry.name.as_str().cmp(name)) else {
                         return Ok(None);
                     };
-                    match (&entries[at].item, rest) {
-                        (Item::Directory { block: below, .. }, Some(rest)) => {
-                            block = below.hash;
+                    match (&entries[position].item, rest) {
+                        (Item::Directory { block: subdirectory, .. }, Some(rest)) => {
+                            block = subdirectory.hash;
                             path = rest;
                         }
                         (Item::Directory { .. }, None) | (_, Some(_)) => return Ok(None),

@@ -33,17 +33,17 @@ fn invalid(message: String) -> Failure {
 }
 
 impl Scope {
-    /// Creates a scope over the datasets that the caller may see and the conditions allow. If `among` is given and no
-    /// condition names a dataset, only the datasets in `among` are considered.
+    /// Creates a scope over the datasets that the caller may see and the conditions allow. If `candidates` is given and
+    /// no condition names a dataset, only those datasets are considered.
     pub fn new(
         reading: &Arc<Reading>,
         conditions: Conditions,
-        among: Option<BTreeSet<DatasetName>>,
+        candidates: Option<BTreeSet<DatasetName>>,
     ) -> Result<Self, Failure> {
         let catalog = reading.catalog.locked();
         let mut page = Vec::new();
-        let mut after = None;
-        match (conditions.value("namespace", Test::Equal), conditions.value("dataset", Test::Equal), among) {
+        let mut next_page_after = None;
+        match (conditions.value("namespace", Test::Equal), conditions.value("dataset", Test::Equal), candidates) {
             (Some(namespace), Some(name), _) => page.extend(heads::get(&catalog, &(namespace.into(), name.into()))?),
             (None, Some(name), _) => page = heads::named(&catalog, name)?,
             (_, None, Some(names)) => {
@@ -53,13 +53,15 @@ impl Scope {
             }
 
             // Read the catalog page by page, from the start of the namespace if one is named.
-            (namespace, None, None) => after = Some((namespace.unwrap_or_default().to_owned(), String::new())),
+            (namespace, None, None) => {
+                next_page_after = Some((namespace.unwrap_or_default().to_owned(), String::new()));
+            }
         }
         Ok(Self {
             reading: Arc::clone(reading),
             conditions,
             page: page.into_iter(),
-            after,
+            after: next_page_after,
             references: BTreeMap::new(),
         })
     }
@@ -82,8 +84,9 @@ impl Scope {
                 // namespace.
                 let page = heads::after(&self.reading.catalog.locked(), &after)?;
                 let namespace = self.conditions.value("namespace", Test::Equal);
-                let last = page.last().filter(|last| namespace.is_none_or(|namespace| namespace == last.name.0));
-                self.after = last.map(|last| last.name.clone());
+                let last_head =
+                    page.last().filter(|last_head| namespace.is_none_or(|namespace| namespace == last_head.name.0));
+                self.after = last_head.map(|last_head| last_head.name.clone());
                 self.page = page.into_iter();
             } else {
                 return self.check_references().map(|()| None);
@@ -140,9 +143,9 @@ impl Scope {
             let message = |error| format!("dataset {}/{} {error}", head.name.0, head.name.1);
             let now = jiff::Timestamp::now();
             match status.resolve_listing(value, now) {
-                Ok(found) => {
+                Ok(named_version) => {
                     self.references.insert(value.clone(), None);
-                    versions.retain(|version| version.number == found.number);
+                    versions.retain(|version| version.number == named_version.number);
                 }
                 Err(error @ UnknownVersion::Ambiguous(_)) => return Err(invalid(message(error))),
                 // The dataset may have had a version at that time, but its history no longer says which. Fail instead

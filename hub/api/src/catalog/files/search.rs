@@ -38,23 +38,31 @@ impl Wanted {
     /// Derives a path prefix and a key for the index from the conditions. A digest is the preferred key, then an exact
     /// name, then patterns for the name.
     fn new(conditions: &Conditions) -> Self {
-        let equal = |column| conditions.value(column, Test::Equal);
+        let exact_value = |column| conditions.value(column, Test::Equal);
         let pattern = |column| {
             let like = conditions.value(column, Test::Like).map(str::to_owned);
             let pattern = like.or_else(|| conditions.value(column, Test::Glob).map(patterns::from_glob));
             pattern.filter(|pattern| pattern.len() <= MAX_PATTERN_BYTES && !pattern.contains('\0'))
         };
         // A malformed digest matches no file, so the zero digest can stand in for it.
-        let digest = equal("digest").map(|text| Key::Digest(text.parse().unwrap_or(Digest::from_bytes([0; 32]))));
-        let name = equal("name").or_else(|| equal("path")?.rsplit('/').next()).map(|name| Key::Name(name.to_owned()));
-        let names = pattern("name")
+        let digest_key =
+            exact_value("digest").map(|text| Key::Digest(text.parse().unwrap_or(Digest::from_bytes([0; 32]))));
+        let name = exact_value("name")
+            .or_else(|| exact_value("path")?.rsplit('/').next())
+            .map(|name| Key::Name(name.to_owned()));
+        let name_patterns = pattern("name")
             .map(|pattern| vec![pattern])
             .or_else(|| pattern("path").map(|pattern| patterns::of_name(&pattern)));
-        let key = digest.or(name).or(names.filter(|names| names[0] != "%").map(Key::Patterns));
+        let key =
+            digest_key.or(name).or(name_patterns.filter(|name_patterns| name_patterns[0] != "%").map(Key::Patterns));
         Self {
-            path: equal("path").map(str::to_owned),
+            path: exact_value("path").map(str::to_owned),
             prefix: patterns::prefix(&pattern("path").unwrap_or_default()).to_owned(),
-            matcher: if let Some(Key::Patterns(names)) = &key { patterns::matcher(names) } else { None },
+            matcher: if let Some(Key::Patterns(name_patterns)) = &key {
+                patterns::matcher(name_patterns)
+            } else {
+                None
+            },
             key,
             words: None,
         }
@@ -135,22 +143,22 @@ impl Scan for Search {
     /// version, and then moves on to the next dataset.
     fn next_row(&mut self) -> Result<Option<FileRow>, Failure> {
         loop {
-            let (version, found) = if let Some(version) = self.version.take() {
+            let (version, next_match) = if let Some(version) = self.version.take() {
                 (version, self.walk())
             } else if let Some((version, root)) = self.versions.pop() {
-                let top = root.parse::<BlockHash>().map_err(|error| self.reading.unreadable(&version, &error))?;
-                (version, self.first_below(top))
+                let top_block = root.parse::<BlockHash>().map_err(|error| self.reading.unreadable(&version, &error))?;
+                (version, self.first_below(top_block))
             } else if let Some(head) = self.scope.next_dataset()? {
                 self.versions = self.scope.manifests(&head)?;
                 continue;
             } else {
                 return Ok(None);
             };
-            if found.is_err() {
+            if next_match.is_err() {
                 // Abandon the unreadable version, so that a caller who continues after the error gets the next one.
                 self.stack.clear();
             }
-            if let Some((path, entry)) = found.map_err(|error| self.reading.unreadable(&version, &error))? {
+            if let Some((path, entry)) = next_match.map_err(|error| self.reading.unreadable(&version, &error))? {
                 self.version = Some(Arc::clone(&version));
                 return Ok(Some(FileRow { version, path, entry }));
             }
@@ -190,10 +198,13 @@ impl Search {
         let parts = if is_path { parts.max_by_key(String::len).into_iter().collect() } else { parts.collect() };
         let candidates = reading.candidates(&Key::Parts(parts, page_limit));
         let is_partial = candidates.as_ref().is_some_and(|candidates| candidates.is_partial);
-        let is_current = conditions.on("version").next().is_none();
-        let among = candidates.as_ref().filter(|_| is_current).and_then(|candidates| reading.datasets_with(candidates));
+        let reads_current_versions = conditions.on("version").next().is_none();
+        let candidate_datasets = candidates
+            .as_ref()
+            .filter(|_| reads_current_versions)
+            .and_then(|candidates| reading.datasets_with(candidates));
         let wanted = Wanted { words: (!is_path).then(|| query.clone()), ..Wanted::new(&conditions) };
-        let scope = Scope::new(reading, conditions, among)?;
+        let scope = Scope::new(reading, conditions, candidate_datasets)?;
         Ok((Self::new(scope, Arc::clone(reading), wanted, candidates.filter(|_| !is_path)), is_partial))
     }
 
@@ -230,17 +241,17 @@ impl Search {
     /// Continues the depth-first walk of the current manifest, and returns the path and entry of the next match.
     fn walk(&mut self) -> Result<Option<(String, Entry)>, ReadError> {
         while let Some(frame) = self.stack.last_mut() {
-            let at = frame.next;
+            let position = frame.next;
             let is_indexed = frame.is_indexed;
             frame.next += 1;
 
             // Take the block's next entry. Return it if it is a matching file, or get the child block that it points
             // to.
-            let (below, directory) = match &*frame.node {
-                Node::Index { children, .. } if at < children.len() => {
-                    (children[at].block.hash, frame.directory.clone())
+            let (child_block, directory) = match &*frame.node {
+                Node::Index { children, .. } if position < children.len() => {
+                    (children[position].block.hash, frame.directory.clone())
                 }
-                Node::Page(entries) if at < entries.len() => match &entries[at] {
+                Node::Page(entries) if position < entries.len() => match &entries[position] {
                     PageEntry { name, item: Item::Directory { block, .. } } => {
                         (block.hash, [frame.directory.as_str(), name, "/"].concat())
                     }
@@ -264,8 +275,8 @@ impl Search {
             // possible match, because the same block may appear at another path.
             if !self.wanted.may_be_in(&directory) {
                 self.leads += 1;
-            } else if !self.can_skip(&below, is_indexed) {
-                self.open(below, directory)?;
+            } else if !self.can_skip(&child_block, is_indexed) {
+                self.open(child_block, directory)?;
             }
         }
         Ok(None)

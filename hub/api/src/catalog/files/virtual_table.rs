@@ -63,10 +63,12 @@ unsafe impl<S: Scan> VTab<'_> for VirtualTable<S> {
         let declare = |Column { name, kind, .. }: &Column| {
             // Give version columns their own collation. With the default, SQLite would infer `v.version = 'tag'` from
             // `f.version = 'tag'` in a join.
-            let collation = match kind {
-                _ if plan::is_version(name) => "RTRIM",
-                ColumnType::Time => TIME_COLLATION,
-                _ => "BINARY",
+            let collation = if plan::is_version(name) {
+                "RTRIM"
+            } else if matches!(kind, ColumnType::Time) {
+                TIME_COLLATION
+            } else {
+                "BINARY"
             };
             format!("\"{name}\" {} COLLATE {collation}", kind.declared())
         };

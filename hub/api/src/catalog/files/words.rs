@@ -52,16 +52,16 @@ pub(super) fn set(db: &Connection, (namespace, name): &DatasetName, texts: &[(Fi
     // Delete the old rows, unless the stored hash (`stamp`) shows that the texts are unchanged.
     let stamp = short_hash(&format!("{texts:?}"), 32);
     let mut select = db.prepare_cached("SELECT id, stamp FROM documents WHERE namespace = ?1 AND dataset = ?2")?;
-    if let Some((number, stored_stamp)) =
+    if let Some((document_id, stored_stamp)) =
         select.query_row([namespace, name], |row| <(i64, String)>::try_from(row)).optional()?
     {
         if stored_stamp == stamp {
             return Ok(());
         }
-        let first_row = Document::new(number, name).row(Field::Name);
+        let first_row = Document::new(document_id, name).row(Field::Name);
         db.prepare_cached("DELETE FROM words WHERE rowid BETWEEN ?1 AND ?2")?
             .execute([first_row, first_row + (1 << FIELD_BITS) - 1])?;
-        db.prepare_cached("DELETE FROM documents WHERE id = ?1")?.execute([number])?;
+        db.prepare_cached("DELETE FROM documents WHERE id = ?1")?.execute([document_id])?;
     }
     if texts.is_empty() {
         return Ok(());
@@ -70,11 +70,11 @@ pub(super) fn set(db: &Connection, (namespace, name): &DatasetName, texts: &[(Fi
     // Insert the dataset, and one row of normalized text for each field.
     let mut insert = db.prepare_cached("INSERT INTO documents (namespace, dataset, stamp) VALUES (?1, ?2, ?3)")?;
     let document = Document::new(insert.insert((namespace, name, stamp))?, name);
-    let mut by_field: BTreeMap<Field, String> = BTreeMap::new();
+    let mut text_by_field: BTreeMap<Field, String> = BTreeMap::new();
     for (field, text) in texts {
-        *by_field.entry(*field).or_default() += &(fold(text).replace('\0', " ") + "\n");
+        *text_by_field.entry(*field).or_default() += &(fold(text).replace('\0', " ") + "\n");
     }
-    for (field, text) in by_field {
+    for (field, text) in text_by_field {
         db.prepare_cached("INSERT INTO words (rowid, text) VALUES (?1, ?2)")?.execute((document.row(field), text))?;
     }
     Ok(())
@@ -82,27 +82,27 @@ pub(super) fn set(db: &Connection, (namespace, name): &DatasetName, texts: &[(Fi
 
 /// Finds the datasets that may contain a word. Each comes with a bit mask of the fields in which the word may occur.
 pub(super) fn find(db: &Connection, word: &Word) -> Result<HashMap<Document, u16>> {
-    let long = word.parts().iter().filter(|part| part.chars().count() >= MIN_CHARACTERS);
-    let (sql, value) = match Vec::from_iter(long.map(|part| quoted(part))).join(" AND ") {
+    let long_parts = word.parts().iter().filter(|part| part.chars().count() >= MIN_CHARACTERS);
+    let phrases = Vec::from_iter(long_parts.map(|part| quoted(part))).join(" AND ");
+    let (sql, value) = if phrases.is_empty() {
         // No part is as long as a trigram, so scan the stored texts instead of the index.
-        none if none.is_empty() => {
-            ("SELECT id FROM words_content WHERE instr(c0, ?1) > 0", word.parts().first().cloned().unwrap_or_default())
-        }
-        phrases => ("SELECT rowid FROM words WHERE words MATCH ?1", phrases),
+        ("SELECT id FROM words_content WHERE instr(c0, ?1) > 0", word.parts().first().cloned().unwrap_or_default())
+    } else {
+        ("SELECT rowid FROM words WHERE words MATCH ?1", phrases)
     };
 
     // Each row id encodes a dataset and a field. Keep only the fields that the word applies to.
-    let mut found = HashMap::new();
+    let mut field_masks = HashMap::new();
     let mut select = db.prepare_cached(sql)?;
     let mut rows = select.query([value])?;
     while let Some(row) = rows.next()? {
         let id: i64 = row.get(0)?;
-        let position = id & ((1 << FIELD_BITS) - 1);
-        if Field::ALL.get(position as usize).is_some_and(|field| word.applies_to(*field)) {
-            *found.entry(Document(id >> FIELD_BITS)).or_default() |= 1 << position;
+        let field_index = id & ((1 << FIELD_BITS) - 1);
+        if Field::ALL.get(field_index as usize).is_some_and(|field| word.applies_to(*field)) {
+            *field_masks.entry(Document(id >> FIELD_BITS)).or_default() |= 1 << field_index;
         }
     }
-    Ok(found)
+    Ok(field_masks)
 }
 
 /// Returns the greatest ranking weight among the fields in the bit mask `fields`, or `None` if no field counts. Fields
