@@ -87,16 +87,17 @@ async fn admit_new(
     origin: Origin<'_>,
 ) -> Result<Admitted, AdmissionError> {
     let namespace = stored::meta(object, "namespace").to_owned();
-    let cached = if let Origin::Request { namespace, .. } = origin { namespace } else { CachedNamespace::default() };
-    let namespace_is_active = match info.scope {
-        Scope::Namespaced => Some(require_active(objects, &namespace, cached).await?),
+    let cached_namespace =
+        if let Origin::Request { namespace, .. } = origin { namespace } else { CachedNamespace::default() };
+    let namespace_precondition = match info.scope {
+        Scope::Namespaced => Some(require_active(objects, &namespace, cached_namespace).await?),
         Scope::Cluster => None,
     };
 
     // Record the uids of an operation's datasets, so that it never works on a later dataset of the same name.
     if is_operation(info) {
-        let inherited = origin.inherited().cloned().unwrap_or_default();
-        let Binding { uids, lost } = bind(objects, info, object, &inherited, Consistency::Linearizable).await?;
+        let inherited_uids = origin.inherited().cloned().unwrap_or_default();
+        let Binding { uids, lost } = bind(objects, info, object, &inherited_uids, Consistency::Linearizable).await?;
         if let Some(message) = lost {
             return Err(AdmissionError::Forbidden { message });
         }
@@ -116,11 +117,11 @@ async fn admit_new(
     } else if is_operation(info) && !admitted.missing.is_empty() {
         object["metadata"]["annotations"][AWAITS_REFERENCES] = json!("true");
     }
-    admitted.compares.extend(namespace_is_active);
+    admitted.compares.extend(namespace_precondition);
     // A migration with several targets counts once against a quota, so its parts are not counted.
-    if !cached.has_no_quota && !matches!(origin, Origin::Part { .. }) {
-        let counted = quota::admit(objects, info, &namespace, stored::meta(object, "name")).await?;
-        let (compares, ops) = counted.map_err(|message| AdmissionError::OverQuota { message })?;
+    if !cached_namespace.has_no_quota && !matches!(origin, Origin::Part { .. }) {
+        let quota_outcome = quota::admit(objects, info, &namespace, stored::meta(object, "name")).await?;
+        let (compares, ops) = quota_outcome.map_err(|message| AdmissionError::OverQuota { message })?;
         admitted.compares.extend(compares);
         admitted.ops.extend(ops);
     }
@@ -146,13 +147,13 @@ async fn require_active(objects: &Objects, name: &str, cached: CachedNamespace) 
     if let Some(revision) = cached.active_at {
         return Ok(Compare::UnchangedSince { key, revision });
     }
-    let found = objects.get::<Namespace>("", name, Consistency::Linearizable).await?;
-    let found = found.ok_or_else(|| AdmissionError::NoNamespace(name.to_owned()))?;
-    if found.object.metadata.deletion_timestamp.is_some() {
+    let stored_namespace = objects.get::<Namespace>("", name, Consistency::Linearizable).await?;
+    let stored_namespace = stored_namespace.ok_or_else(|| AdmissionError::NoNamespace(name.to_owned()))?;
+    if stored_namespace.object.metadata.deletion_timestamp.is_some() {
         let message = format!("namespace {name} is being terminated: nothing new can be created in it");
         return Err(AdmissionError::Forbidden { message });
     }
-    Ok(Compare::UnchangedSince { key, revision: found.revision })
+    Ok(Compare::UnchangedSince { key, revision: stored_namespace.revision })
 }
 
 /// Looks up the uids of the datasets that an operation names. `known` holds the uids that the operation is already
@@ -175,10 +176,10 @@ pub async fn bind(
 /// Adds the kind's finalizers and defaults. An object that is being deleted gets no finalizers, except that a namespace
 /// keeps its finalizer until the hub has emptied the namespace.
 pub fn apply_defaults(info: &KindInfo, object: &mut Value, old: Option<&Value>) {
-    let deleting = old.is_some_and(|old| old.pointer("/metadata/deletionTimestamp").is_some_and(Value::is_string));
+    let is_deleting = old.is_some_and(|old| old.pointer("/metadata/deletionTimestamp").is_some_and(Value::is_string));
     if is::<Namespace>(info) {
         let has_finalizer = old.is_none_or(|old| finalizers(old).any(|name| name == NAMESPACE_FINALIZER));
-        if has_finalizer || !deleting {
+        if has_finalizer || !is_deleting {
             add_finalizer(object, NAMESPACE_FINALIZER);
         }
         if object.pointer("/status/phase").is_none()
@@ -190,7 +191,7 @@ pub fn apply_defaults(info: &KindInfo, object: &mut Value, old: Option<&Value>) 
     if is::<RoleBinding>(info) || is::<ClusterRoleBinding>(info) {
         apply_binding_defaults(object);
     }
-    if deleting {
+    if is_deleting {
         return;
     }
     if is::<DataMigrate>(info) {
@@ -254,19 +255,19 @@ pub async fn deletion_side_effect(
     }
 
     // A share is a RoleBinding that is named after the dataset. It is deleted only if the dataset is its sole owner.
-    let key = RoleBinding::INFO.key(meta("namespace"), &format!("{SHARE_PREFIX}{}", meta("name")));
-    let stored = objects.store.get(&key, Consistency::Linearizable).await?;
-    let binding = stored.and_then(|kv| RoleBinding::from_bytes(&kv.value).ok());
+    let share_key = RoleBinding::INFO.key(meta("namespace"), &format!("{SHARE_PREFIX}{}", meta("name")));
+    let stored_share = objects.store.get(&share_key, Consistency::Linearizable).await?;
+    let binding = stored_share.and_then(|kv| RoleBinding::from_bytes(&kv.value).ok());
     let is_owned =
         |binding: RoleBinding| matches!(&binding.metadata.owner_references[..], [owner] if owner.uid == meta("uid"));
     let mut ops = crate::usage::deletions(objects, meta("namespace"), meta("name"), meta("uid")).await?;
     ops.extend(crate::copies::orphan_records(info, object));
     if binding.is_some_and(is_owned) {
-        ops.push(Op::Delete { key });
+        ops.push(Op::Delete { key: share_key });
     }
-    let key = IdentityGrant::INFO.key("", &crate::owned_grants::name(info, meta("uid")));
-    if objects.store.get(&key, Consistency::Stale).await?.is_some() {
-        ops.push(Op::Delete { key });
+    let grant_key = IdentityGrant::INFO.key("", &crate::owned_grants::name(info, meta("uid")));
+    if objects.store.get(&grant_key, Consistency::Stale).await?.is_some() {
+        ops.push(Op::Delete { key: grant_key });
     }
     ops.extend(runtimes_of(objects, meta("namespace"), meta("name")).await?.into_iter().map(|key| Op::Delete { key }));
     Ok(ops)

@@ -82,41 +82,28 @@ pub async fn collect_garbage(objects: &Objects, clock: &dyn Clock) -> Result<Col
     let now = clock.now();
     let mut collected = Collected::default();
     let mut dependents = Vec::new();
-    let mut orphaning = Vec::new();
-    let mut terminating = Vec::new();
+    let mut orphaning_owners = Vec::new();
+    let mut terminating_namespaces = Vec::new();
     // One pass over the store finds the candidates. Nothing is changed until the pass is complete.
     for kind in KINDS {
-        visit(objects, kind, may_be_garbage, |found| {
-            let deleting = found.meta.deletion_timestamp.is_some();
-            if deleting && kind.info.plural == Namespace::INFO.plural {
-                terminating.push(found.meta.name.clone());
+        visit(objects, kind, may_be_garbage, |object| {
+            let is_deleting = object.meta.deletion_timestamp.is_some();
+            if is_deleting && kind.info.plural == Namespace::INFO.plural {
+                terminating_namespaces.push(object.meta.name.clone());
             }
-            if deleting && found.meta.finalizers.iter().any(|finalizer| finalizer == ORPHAN_FINALIZER) {
-                orphaning.push(found);
-            } else if !found.meta.owner_references.is_empty() && !deleting {
-                dependents.push(found);
+            if is_deleting && object.meta.finalizers.iter().any(|finalizer| finalizer == ORPHAN_FINALIZER) {
+                orphaning_owners.push(object);
+            } else if !object.meta.owner_references.is_empty() && !is_deleting {
+                dependents.push(object);
             }
         })
         .await?;
     }
-    // Find out which owners still exist. Keep only the uids that are referenced as owners, because the store may hold
-    // millions of other objects.
-    let referenced_uids: BTreeSet<String> = dependents.iter().flat_map(|found| owner_uids(&found.meta)).collect();
-    let mut live_owner_uids = BTreeSet::new();
-    if !referenced_uids.is_empty() {
-        for kind in KINDS {
-            let keep_if_owner = |found: Found| {
-                if referenced_uids.contains(&found.meta.uid) {
-                    live_owner_uids.insert(found.meta.uid);
-                }
-            };
-            visit(objects, kind, |_| true, keep_if_owner).await?;
-        }
-    }
+    let live_owner_uids = find_live_owners(objects, &dependents).await?;
 
     // Detach the dependents of orphaning owners, delete the dependents without owners, and empty terminating
     // namespaces.
-    for owner in &orphaning {
+    for owner in &orphaning_owners {
         let outcome = orphan(objects, now, owner, &dependents).await;
         skip_failure(outcome, &owner.kind.info.key(&owner.meta.namespace, &owner.meta.name))?;
     }
@@ -130,7 +117,7 @@ pub async fn collect_garbage(objects: &Objects, clock: &dyn Clock) -> Result<Col
         collected.dependents +=
             usize::from(skip_failure(outcome, &dependent.kind.info.key(&meta.namespace, &meta.name))?);
     }
-    for namespace in terminating {
+    for namespace in terminating_namespaces {
         let outcome = empty_namespace(objects, now, &namespace, usize::MAX).await;
         collected.namespaces += usize::from(skip_failure(outcome, &Namespace::INFO.key("", &namespace))?);
     }
@@ -143,6 +130,24 @@ pub async fn collect_garbage(objects: &Objects, clock: &dyn Clock) -> Result<Col
     Ok(collected)
 }
 
+/// The uids of those owners of `dependents` that still exist.
+async fn find_live_owners(objects: &Objects, dependents: &[Found]) -> Result<BTreeSet<String>, ApiError> {
+    // Keep only the uids that are referenced as owners, because the store may hold millions of other objects.
+    let referenced_uids: BTreeSet<String> = dependents.iter().flat_map(|object| owner_uids(&object.meta)).collect();
+    let mut live_owner_uids = BTreeSet::new();
+    if !referenced_uids.is_empty() {
+        for kind in KINDS {
+            let keep_if_owner = |object: Found| {
+                if referenced_uids.contains(&object.meta.uid) {
+                    live_owner_uids.insert(object.meta.uid);
+                }
+            };
+            visit(objects, kind, |_| true, keep_if_owner).await?;
+        }
+    }
+    Ok(live_owner_uids)
+}
+
 /// Deletes the objects of a kind for which `ended` returns a time more than [`RETENTION`] before `now`.
 async fn delete_old<R: Resource>(
     objects: &Objects,
@@ -152,12 +157,12 @@ async fn delete_old<R: Resource>(
     let is_old = |kv: &KeyValue| {
         R::from_bytes(&kv.value).ok().and_then(ended).is_some_and(|time| now.duration_since(time) > RETENTION)
     };
-    let mut old = Vec::new();
+    let mut deletions = Vec::new();
     let collect_old = |page: Vec<KeyValue>| {
-        old.extend(page.into_iter().filter(is_old).map(|kv| Txn::delete(kv.key, kv.mod_revision)))
+        deletions.extend(page.into_iter().filter(is_old).map(|kv| Txn::delete(kv.key, kv.mod_revision)))
     };
     visit_all(&*objects.store, &R::INFO.prefix(), Consistency::Stale, collect_old).await?;
-    for deletion in old {
+    for deletion in deletions {
         objects.store.txn(deletion).await?;
     }
     Ok(())
@@ -317,8 +322,8 @@ pub async fn empty_namespace(objects: &Objects, now: Timestamp, name: &str, max:
     if !stored::is_deleting(&namespace.object) {
         return Ok(false);
     }
-    let mut remaining = 0;
-    let mut budget = max;
+    let mut remaining_objects = 0;
+    let mut deletions_left = max;
     // Delete Secrets last. While a migration or restore remains, keep them, because it needs them to remove its partial
     // copy.
     let mut kinds: Vec<&Kind> = KINDS.iter().filter(|kind| kind.info.scope == Scope::Namespaced).collect();
@@ -328,31 +333,31 @@ pub async fn empty_namespace(objects: &Objects, now: Timestamp, name: &str, max:
         if kind.info.secret && is_cleaning_up {
             break;
         }
-        let remaining_before = remaining;
+        let remaining_before = remaining_objects;
         let prefix = kind.info.namespace_prefix(name);
         let mut keys = Vec::new();
         let keep_keys = |page: Vec<KeyValue>| keys.extend(page.into_iter().map(|kv| kv.key));
         visit_all(&*objects.store, &prefix, Consistency::Linearizable, keep_keys).await?;
         for key in keys {
-            let Some(object) = key.strip_prefix(&prefix) else { continue };
-            remaining += 1;
-            if budget == 0 {
+            let Some(object_name) = key.strip_prefix(&prefix) else { continue };
+            remaining_objects += 1;
+            if deletions_left == 0 {
                 continue;
             }
-            budget -= 1;
-            match delete_object(objects, now, kind, name, object, &Deletion::default()).await {
-                Ok(crate::delete::DeleteOutcome::Gone(_)) | Err(ApiError::NotFound(_)) => remaining -= 1,
+            deletions_left -= 1;
+            match delete_object(objects, now, kind, name, object_name, &Deletion::default()).await {
+                Ok(crate::delete::DeleteOutcome::Gone(_)) | Err(ApiError::NotFound(_)) => remaining_objects -= 1,
                 Ok(crate::delete::DeleteOutcome::Marked(_)) => {}
                 Err(error) => skip_failure(Err(error), &key)?,
             }
         }
         // A migration or restore that is left may still have a partial copy to remove.
-        is_cleaning_up |=
-            remaining > remaining_before && [DataMigrate::INFO.kind, DataRestore::INFO.kind].contains(&kind.info.kind);
+        is_cleaning_up |= remaining_objects > remaining_before
+            && [DataMigrate::INFO.kind, DataRestore::INFO.kind].contains(&kind.info.kind);
     }
     // Once the namespace is empty, hide its orphaned copies and withdraw its grants. The grants go last, because
     // operations need them to clean up. If a step is incomplete, a later pass continues.
-    if remaining > 0
+    if remaining_objects > 0
         || !crate::copies::mark_namespace_deleted(objects, name).await?
         || !crate::namespaces::withdraw_grants(objects, name, namespace.revision).await?
     {

@@ -24,10 +24,10 @@ pub(crate) fn tombstone(name: &str, uid: &str) -> Op {
 /// Builds the transactions that remove a namespace from every AccessGrant and IdentityGrant that names it. Each comes
 /// with a label for messages, such as `accessgrant NAME`.
 async fn withdrawals(objects: &Objects, name: &str) -> Result<Vec<(String, Txn)>, ObjectError> {
-    let take_out = |names: &mut Vec<String>| names.extract_if(.., |listed| listed == name).count() > 0;
-    let mut found = Vec::new();
+    let remove_namespace = |names: &mut Vec<String>| names.extract_if(.., |listed| listed == name).count() > 0;
+    let mut labelled_txns = Vec::new();
     for Stored { object: mut grant, revision } in objects.list::<AccessGrant>(Consistency::Linearizable).await? {
-        if take_out(&mut grant.spec.namespaces) {
+        if remove_namespace(&mut grant.spec.namespaces) {
             grant.metadata.generation += 1;
             // Delete a grant that no longer applies to any namespace. Otherwise `fluvial namespace allow` would reuse
             // it, and so grant its old clusters and Storages again.
@@ -36,19 +36,19 @@ async fn withdrawals(objects: &Objects, name: &str) -> Result<Vec<(String, Txn)>
             } else {
                 Txn::replace(grant.key(), revision, objects.encode(&grant)?)
             };
-            found.push((format!("accessgrant {}", grant.metadata.name), txn));
+            labelled_txns.push((format!("accessgrant {}", grant.metadata.name), txn));
         }
     }
     // An IdentityGrant without namespaces is kept: it still marks its clusters as having a cloud identity, which keeps
     // users' programs off those clusters.
     for Stored { object: mut grant, revision } in objects.list::<IdentityGrant>(Consistency::Stale).await? {
-        if take_out(&mut grant.spec.namespaces) {
+        if remove_namespace(&mut grant.spec.namespaces) {
             grant.metadata.generation += 1;
             let txn = Txn::replace(grant.key(), revision, objects.encode(&grant)?);
-            found.push((format!("identitygrant {}", grant.metadata.name), txn));
+            labelled_txns.push((format!("identitygrant {}", grant.metadata.name), txn));
         }
     }
-    Ok(found)
+    Ok(labelled_txns)
 }
 
 /// Removes a terminating namespace from all grants, provided that the namespace is unchanged since `revision`. Returns
@@ -69,7 +69,7 @@ pub async fn deletion_warnings(objects: &Objects, name: &str) -> Result<Vec<Stri
     const MAX_NAMED: usize = 10;
 
     // Joins the first `MAX_NAMED` names for a message. Returns `None` if there are no names.
-    let list = |names: Vec<String>| {
+    let join_names = |names: Vec<String>| {
         let more = if names.len() > MAX_NAMED { " and more" } else { "" };
         (!names.is_empty()).then(|| names[..names.len().min(MAX_NAMED)].join(", ") + more)
     };
@@ -85,10 +85,12 @@ pub async fn deletion_warnings(objects: &Objects, name: &str) -> Result<Vec<Stri
     let repositories =
         objects.list::<BackupRepository>(Consistency::Stale).await?.into_iter().map(|stored| stored.object);
     let repositories = repositories.filter(has_snapshots).map(|repository| repository.metadata.name).collect();
-    let grants =
-        list(grants).map(|all| format!("namespace {name} is taken out of {all}: do the same in any manifests"));
-    let snapshots = list(repositories).map(|all| {
-        format!("snapshots of namespace {name} stay in repository {all}: only an administrator can restore them")
+    let grant_warning = join_names(grants)
+        .map(|listed_names| format!("namespace {name} is taken out of {listed_names}: do the same in any manifests"));
+    let snapshot_warning = join_names(repositories).map(|listed_names| {
+        format!(
+            "snapshots of namespace {name} stay in repository {listed_names}: only an administrator can restore them"
+        )
     });
-    Ok(grants.into_iter().chain(snapshots).collect())
+    Ok(grant_warning.into_iter().chain(snapshot_warning).collect())
 }

@@ -148,23 +148,23 @@ impl Providers {
         let meta = &provider.metadata;
 
         // Find this provider's cache. The lock on all providers is released before any fetch.
-        let slot = {
-            let mut all = self.keys.lock().await;
-            let id = format!("{}/{}", meta.uid, meta.generation);
-            if !all.contains_key(&id) {
+        let provider_cache = {
+            let mut caches = self.keys.lock().await;
+            let cache_id = format!("{}/{}", meta.uid, meta.generation);
+            if !caches.contains_key(&cache_id) {
                 // Evict earlier generations of this provider.
-                all.retain(|other, _| !other.starts_with(&format!("{}/", meta.uid)));
+                caches.retain(|other_id, _| !other_id.starts_with(&format!("{}/", meta.uid)));
             }
-            all.entry(id).or_default().clone()
+            caches.entry(cache_id).or_default().clone()
         };
 
         // Fetch the keys if necessary, but at most once per `MIN_FETCH_INTERVAL`. A failed fetch keeps the old keys.
-        let mut keys = slot.lock().await;
+        let mut keys = provider_cache.lock().await;
         let now = Instant::now();
-        let found = keys.set.as_ref().and_then(|set| find(set, kid, alg));
-        let stale = keys.fetched.is_none_or(|at| now.duration_since(at) >= CACHE_TTL);
-        let may_fetch = keys.tried.is_none_or(|at| now.duration_since(at) >= MIN_FETCH_INTERVAL);
-        if (found.is_none() || stale) && may_fetch {
+        let cached_key = keys.set.as_ref().and_then(|set| find(set, kid, alg));
+        let is_stale = keys.fetched.is_none_or(|time| now.duration_since(time) >= CACHE_TTL);
+        let may_fetch = keys.tried.is_none_or(|time| now.duration_since(time) >= MIN_FETCH_INTERVAL);
+        if (cached_key.is_none() || is_stale) && may_fetch {
             keys.tried = Some(now);
             match fetch(provider).await {
                 Ok(set) => *keys = Keys { set: Some(set), fetched: Some(now), tried: Some(now), problem: None },
@@ -239,15 +239,16 @@ pub async fn verify_agent(trusted: &ClusterIssuer, token: &str, now: Timestamp) 
 /// Finds the signing key for `alg` that has the key id `kid`. If the token names no key id, the set must have exactly
 /// one such key.
 fn find(set: &JwkSet, kid: Option<&str>, alg: Algorithm) -> Option<DecodingKey> {
-    let usable = |key: &&Jwk| {
-        let signs = key.common.public_key_use.as_ref().is_none_or(|usage| *usage == PublicKeyUse::Signature);
-        let fits = key.common.key_algorithm.is_none_or(|known| known.to_string() == format!("{alg:?}"));
-        signs && fits
+    let is_usable = |key: &&Jwk| {
+        let is_for_signing = key.common.public_key_use.as_ref().is_none_or(|usage| *usage == PublicKeyUse::Signature);
+        let fits_algorithm =
+            key.common.key_algorithm.is_none_or(|algorithm| algorithm.to_string() == format!("{alg:?}"));
+        is_for_signing && fits_algorithm
     };
-    let mut usable = set.keys.iter().filter(usable);
+    let mut usable_keys = set.keys.iter().filter(is_usable);
     let key = match kid {
-        Some(kid) => usable.find(|key| key.common.key_id.as_deref() == Some(kid)),
-        None => match (usable.next(), usable.next()) {
+        Some(kid) => usable_keys.find(|key| key.common.key_id.as_deref() == Some(kid)),
+        None => match (usable_keys.next(), usable_keys.next()) {
             (Some(only), None) => Some(only),
             _ => None,
         },
@@ -264,10 +265,10 @@ async fn fetch(provider: &IdentityProvider) -> Result<JwkSet, String> {
     let mut proxy_error = String::new();
     if has_proxy && issuer.is_ok_and(|url| !proxy::is_bypassed(url.scheme(), url.host_str())) {
         let proxies = Proxies::read(std::env::var);
-        let chosen = reqwest::Proxy::custom(move |url| {
+        let environment_proxy = reqwest::Proxy::custom(move |url| {
             proxies.for_request(url.scheme(), url.host_str()?, url.port_or_known_default()?)
         });
-        match fetch_with(reqwest::Client::builder().proxy(chosen), provider).await {
+        match fetch_with(reqwest::Client::builder().proxy(environment_proxy), provider).await {
             Ok(set) => return Ok(set),
             Err(why) => proxy_error = format!("with HTTPS_PROXY: {why}; without: "),
         }

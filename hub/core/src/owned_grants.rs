@@ -25,8 +25,8 @@ pub(crate) async fn collect_garbage(objects: &Objects) -> Result<(), ApiError> {
         let key = kind.info.key(&owner.namespace, &owner.name);
         // A stale read is enough: a grant is never written before its owner, so a replica that has the grant has seen
         // the owner.
-        let found = stored::get(objects, kind, &key, Consistency::Stale).await?;
-        if found.is_none_or(|found| stored::meta(&found.object, "uid") != owner.uid) {
+        let stored_owner = stored::get(objects, kind, &key, Consistency::Stale).await?;
+        if stored_owner.is_none_or(|stored_owner| stored::meta(&stored_owner.object, "uid") != owner.uid) {
             objects.store.txn(Txn::delete(grant.object.key(), grant.revision)).await?;
         }
     }

@@ -81,23 +81,23 @@ pub fn segments(path: &str) -> Result<Vec<String>, ApiError> {
 
 /// Percent-decodes one path segment, and refuses a result that is not safe as a name.
 fn decode(part: &str) -> Result<String, ApiError> {
-    let bad = |why: &str| ApiError::BadRequest(format!("path segment \"{}\" {why}", printable(part)));
+    let bad_segment = |why: &str| ApiError::BadRequest(format!("path segment \"{}\" {why}", printable(part)));
     let mut bytes = Vec::with_capacity(part.len());
-    let mut rest = part.bytes();
-    while let Some(byte) = rest.next() {
+    let mut input = part.bytes();
+    while let Some(byte) = input.next() {
         if byte != b'%' {
             bytes.push(byte);
             continue;
         }
-        let hex = |byte: Option<u8>| byte.and_then(|b| char::from(b).to_digit(16));
-        let (Some(high), Some(low)) = (hex(rest.next()), hex(rest.next())) else {
-            return Err(bad("has a '%' that is not followed by two hexadecimal digits"));
+        let hex_digit = |byte: Option<u8>| byte.and_then(|b| char::from(b).to_digit(16));
+        let (Some(high), Some(low)) = (hex_digit(input.next()), hex_digit(input.next())) else {
+            return Err(bad_segment("has a '%' that is not followed by two hexadecimal digits"));
         };
         bytes.push(u8::try_from(high * 16 + low).unwrap_or_default());
     }
-    let text = String::from_utf8(bytes).map_err(|_| bad("is not UTF-8"))?;
+    let text = String::from_utf8(bytes).map_err(|_| bad_segment("is not UTF-8"))?;
     if text.is_empty() || text == "." || text == ".." || text.contains('/') || text.chars().any(char::is_control) {
-        return Err(bad("must not be empty, '.' or '..', or contain '/' or control characters"));
+        return Err(bad_segment("must not be empty, '.' or '..', or contain '/' or control characters"));
     }
     Ok(text)
 }
@@ -109,16 +109,18 @@ fn decode(part: &str) -> Result<String, ApiError> {
 /// 404 if the kind or subresource does not exist, 400 if a name is invalid for its kind.
 pub fn target(group: &str, version: &str, rest: &[String], path: &str) -> Result<Target, ApiError> {
     let no_such_path = || ApiError::NoSuchPath { path: printable(path) };
-    let find =
+    let find_kind =
         |plural: &str| kinds::find(group, plural).filter(|kind| kind.info.version == version).ok_or_else(no_such_path);
-    let parts: Vec<&str> = rest.iter().map(String::as_str).collect();
-    let (namespace, parts) = match parts.as_slice() {
+    let segments: Vec<&str> = rest.iter().map(String::as_str).collect();
+    let (namespace, segments) = match segments.as_slice() {
         // `namespaces/NAME` and `namespaces/NAME/status` are the Namespace itself; longer paths lie inside it.
-        ["namespaces", _] | ["namespaces", _, "status"] if group.is_empty() => (None, parts.as_slice()),
-        ["namespaces", namespace, inside @ ..] if !inside.is_empty() => (Some((*namespace).to_owned()), inside),
+        ["namespaces", _] | ["namespaces", _, "status"] if group.is_empty() => (None, segments.as_slice()),
+        ["namespaces", namespace, inner_segments @ ..] if !inner_segments.is_empty() => {
+            (Some((*namespace).to_owned()), inner_segments)
+        }
         other => (None, other),
     };
-    let (plural, name, part) = match parts {
+    let (plural, name, part) = match segments {
         [plural] => (*plural, None, Part::Whole),
         [plural, name] => (*plural, Some(*name), Part::Whole),
         [plural, name, "status"] => (*plural, Some(*name), Part::Status),
@@ -127,13 +129,15 @@ pub fn target(group: &str, version: &str, rest: &[String], path: &str) -> Result
     };
 
     // The path must fit the kind's scope and subresources, and its names must be valid.
-    let kind = find(plural)?;
+    let kind = find_kind(plural)?;
     match kind.info.scope {
         Scope::Cluster if namespace.is_some() => return Err(no_such_path()),
         Scope::Namespaced if namespace.is_none() && name.is_some() => return Err(no_such_path()),
         _ => {}
     }
-    if (part == Part::Status && !kind.info.status) || (part == Part::Scale && kind.scale.is_none()) {
+    let lacks_subresource =
+        (part == Part::Status && !kind.info.status) || (part == Part::Scale && kind.scale.is_none());
+    if lacks_subresource {
         return Err(no_such_path());
     }
     if let Some(namespace) = &namespace

@@ -57,11 +57,11 @@ async fn admit_by(
     let mut ops = Vec::new();
     for Stored { object: mut quota, revision } in in_namespace(objects, namespace, consistency).await? {
         let Some(max) = quota.spec.objects.get(info.plural).copied() else { continue };
-        let existing = count(objects, info, namespace, consistency).await?;
-        if existing >= max {
+        let object_count = count(objects, info, namespace, consistency).await?;
+        if object_count >= max {
             let subject = Subject::new(info, name);
             let message = format!(
-                "{}forbidden: quota \"{}\" of namespace \"{namespace}\" allows {max} {}, and {existing} exist",
+                "{}forbidden: quota \"{}\" of namespace \"{namespace}\" allows {max} {}, and {object_count} exist",
                 subject.described(),
                 quota.metadata.name,
                 info.plural
@@ -69,7 +69,7 @@ async fn admit_by(
             return Ok(Err(message));
         }
         let status = quota.status.get_or_insert_default();
-        status.objects.insert(info.plural.to_owned(), existing + 1);
+        status.objects.insert(info.plural.to_owned(), object_count + 1);
         let key = quota.key();
         compares.push(Compare::UnchangedSince { key: key.clone(), revision });
         ops.push(Op::Put { key, value: objects.encode(&quota)? });
@@ -144,14 +144,14 @@ pub async fn count(
     let prefix = info.namespace_prefix(namespace);
     let mut request =
         ListRequest { prefix: prefix.clone(), consistency, counts_remaining: true, ..ListRequest::page(1) };
-    let mut listed = 0;
+    let mut listed_count = 0;
     loop {
         let page = objects.store.list(request.clone()).await;
         let mut page = page.map_err(|source| ObjectError::Store { key: prefix.clone(), source })?;
-        listed += page.items.len() as u64;
-        let remaining = page.remaining.unwrap_or_default();
-        if remaining < REMAINING_CAP {
-            return Ok(listed + remaining);
+        listed_count += page.items.len() as u64;
+        let remaining_count = page.remaining.unwrap_or_default();
+        if remaining_count < REMAINING_CAP {
+            return Ok(listed_count + remaining_count);
         }
         request.after = page.items.pop().map(|last| last.key);
         request.limit = Some(PAGE);

@@ -99,16 +99,18 @@ impl Registrar<'_> {
     ) -> Result<(Option<KeyValue>, Option<(RegistrationRecord, Stored<Dataset>)>), ApiError> {
         let key = registration_key(self.cluster, &registration.namespace, &registration.name);
         let record = self.objects.store.get(&key, Consistency::Linearizable).await?;
-        if let Some(registered) = record.as_ref().and_then(read)
-            && let Some(existing) = self.read_registered(&registration.namespace, &registered).await?
+        if let Some(parsed_record) = record.as_ref().and_then(read)
+            && let Some(stored_dataset) = self.read_registered(&registration.namespace, &parsed_record).await?
         {
-            return Ok((record, Some((registered, existing))));
+            return Ok((record, Some((parsed_record, stored_dataset))));
         }
 
         // No record points to a live Dataset. Look for a detached one that this registration can take back.
         for name in registration.names(self.cluster) {
-            let found = self.objects.get::<Dataset>(&registration.namespace, &name, Consistency::Linearizable).await?;
-            if let Some(detached) = found.filter(|found| registration.resumes(self.cluster, &found.object)) {
+            let candidate =
+                self.objects.get::<Dataset>(&registration.namespace, &name, Consistency::Linearizable).await?;
+            if let Some(detached) = candidate.filter(|candidate| registration.resumes(self.cluster, &candidate.object))
+            {
                 let uid = detached.object.metadata.uid.clone();
                 return Ok((record, Some((RegistrationRecord { name, uid }, detached))));
             }
@@ -130,86 +132,89 @@ impl Registrar<'_> {
     /// Returns `None` after a conflict, so that the caller retries.
     async fn update_dataset(
         &self,
-        record: Option<KeyValue>,
-        (registered, Stored { object: mut existing, revision }): (RegistrationRecord, Stored<Dataset>),
+        stored_record: Option<KeyValue>,
+        (new_record, Stored { object: mut dataset, revision }): (RegistrationRecord, Stored<Dataset>),
         registration: &DatasetRegistration,
         desired: &Dataset,
     ) -> Result<Option<RegistrationRecord>, ApiError> {
-        let before = existing.clone();
+        let old_dataset = dataset.clone();
         // Each new generation triggers a rescan, so a change of runtimes must not increase the generation.
-        existing.spec.runtimes.clone_from(&desired.spec.runtimes);
-        if existing.spec != desired.spec {
-            existing.spec = desired.spec.clone();
-            existing.metadata.generation += 1;
+        dataset.spec.runtimes.clone_from(&desired.spec.runtimes);
+        if dataset.spec != desired.spec {
+            dataset.spec = desired.spec.clone();
+            dataset.metadata.generation += 1;
         }
         // Keep labels added on the hub.
-        existing.metadata.labels.extend(desired.metadata.labels.clone());
-        registration.annotate(&mut existing.metadata.annotations);
-        existing.metadata.annotations.insert(ORIGIN.to_owned(), registration.origin(self.cluster));
+        dataset.metadata.labels.extend(desired.metadata.labels.clone());
+        registration.annotate(&mut dataset.metadata.annotations);
+        dataset.metadata.annotations.insert(ORIGIN.to_owned(), registration.origin(self.cluster));
 
         // If the stored record does not point to this Dataset, the Dataset was detached and is now being taken back.
-        let is_resumed = record.as_ref().and_then(read).as_ref() != Some(&registered);
-        if is_resumed && let Some(status) = &mut existing.status {
+        let is_resumed = stored_record.as_ref().and_then(read).as_ref() != Some(&new_record);
+        if is_resumed && let Some(status) = &mut dataset.status {
             // The sources may have changed while nobody scanned them.
             status.scan.request();
         }
-        if existing == before {
-            return Ok(Some(registered));
+        if dataset == old_dataset {
+            return Ok(Some(new_record));
         }
 
         // The sources now come from the cluster and not from an administrator, so the Dataset is no longer trusted.
-        if is_resumed || existing.spec.mounts != before.spec.mounts {
-            existing.metadata.annotations.insert(TRUSTED.to_owned(), "false".to_owned());
+        if is_resumed || dataset.spec.mounts != old_dataset.spec.mounts {
+            dataset.metadata.annotations.insert(TRUSTED.to_owned(), "false".to_owned());
         }
-        self.admit_dataset(&existing, Some(&before)).await?;
-        let mut txn = Txn::replace(existing.key(), revision, self.objects.encode(&existing)?);
+        self.admit_dataset(&dataset, Some(&old_dataset)).await?;
+        let mut txn = Txn::replace(dataset.key(), revision, self.objects.encode(&dataset)?);
         let key = registration_key(self.cluster, &registration.namespace, &registration.name);
-        txn.compares.push(unchanged(&key, record.as_ref()));
+        txn.compares.push(unchanged(&key, stored_record.as_ref()));
         if is_resumed {
-            txn.ops.push(Op::Put { key, value: serde_json::to_vec(&registered).map_err(no_json)? });
+            txn.ops.push(Op::Put { key, value: serde_json::to_vec(&new_record).map_err(no_json)? });
         }
-        let done = self.objects.store.txn(txn).await?;
-        Ok(matches!(done, TxnOutcome::Committed { .. }).then_some(registered))
+        let outcome = self.objects.store.txn(txn).await?;
+        Ok(matches!(outcome, TxnOutcome::Committed { .. }).then_some(new_record))
     }
 
     /// Creates the hub's Dataset for a registration under the first free name, together with its record. Returns `None`
     /// after a conflict, so that the caller retries.
     async fn create_dataset(
         &self,
-        record: Option<KeyValue>,
+        stored_record: Option<KeyValue>,
         registration: &DatasetRegistration,
         mut dataset: Dataset,
     ) -> Result<Option<RegistrationRecord>, ApiError> {
         dataset.metadata.annotations.insert(TRUSTED.to_owned(), "false".to_owned());
         // Check the grants first, so that a refused dataset leaves no new namespace behind.
         self.admit_dataset(&dataset, None).await?;
-        let namespace = self.namespace(&registration.namespace).await?;
+        let namespace_precondition = self.namespace(&registration.namespace).await?;
         let names = registration.names(self.cluster);
-        let mut free = None;
+        let mut free_name = None;
         for name in &names {
             if self.objects.get::<Dataset>(&registration.namespace, name, Consistency::Linearizable).await?.is_none() {
-                free = Some(name.clone());
+                free_name = Some(name.clone());
                 break;
             }
         }
-        let Some(name) = free else {
+        let Some(name) = free_name else {
             return Err(ApiError::AlreadyExists(Subject::new(&Dataset::INFO, &names.join("\" and \""))));
         };
 
         // Write the Dataset, its record and the quotas' counts in one transaction.
         dataset.metadata.name.clone_from(&name);
         begin(&mut dataset.metadata, self.clock.now());
-        let registered = RegistrationRecord { name, uid: dataset.metadata.uid.clone() };
+        let new_record = RegistrationRecord { name, uid: dataset.metadata.uid.clone() };
         let key = registration_key(self.cluster, &registration.namespace, &registration.name);
         let mut txn = Txn::create(dataset.key(), self.objects.encode(&dataset)?);
-        let counted = quota::admit(self.objects, &Dataset::INFO, &registration.namespace, &registered.name).await?;
-        let subject = Some(Subject::new(&Dataset::INFO, &registered.name));
-        let (quota_compares, quota_ops) = counted.map_err(|message| ApiError::Forbidden { subject, message })?;
-        txn.compares.extend([unchanged(&key, record.as_ref()), namespace].into_iter().chain(quota_compares));
-        txn.ops.push(Op::Put { key, value: serde_json::to_vec(&registered).map_err(no_json)? });
+        let quota_outcome =
+            quota::admit(self.objects, &Dataset::INFO, &registration.namespace, &new_record.name).await?;
+        let subject = Some(Subject::new(&Dataset::INFO, &new_record.name));
+        let (quota_compares, quota_ops) = quota_outcome.map_err(|message| ApiError::Forbidden { subject, message })?;
+        txn.compares.extend(
+            [unchanged(&key, stored_record.as_ref()), namespace_precondition].into_iter().chain(quota_compares),
+        );
+        txn.ops.push(Op::Put { key, value: serde_json::to_vec(&new_record).map_err(no_json)? });
         txn.ops.extend(quota_ops);
-        let done = self.objects.store.txn(txn).await?;
-        Ok(matches!(done, TxnOutcome::Committed { .. }).then_some(registered))
+        let outcome = self.objects.store.txn(txn).await?;
+        Ok(matches!(outcome, TxnOutcome::Committed { .. }).then_some(new_record))
     }
 
     /// Checks that the dataset's namespace is granted this cluster and the folders that the dataset names, and that
@@ -269,17 +274,18 @@ impl Registrar<'_> {
 
     /// The datasets that would be deleted with the cluster, each as its namespace and its name on the hub.
     pub async fn deleted_with_cluster(&self) -> Result<Vec<(String, String)>, ApiError> {
-        let mut deleted = Vec::new();
+        let mut datasets = Vec::new();
         for (record, namespace) in self.gone(&registrations_prefix(self.cluster), &Names::new()).await? {
             let Some(RegistrationRecord { name, uid }) = read(&record) else { continue };
-            let found = self.objects.get::<Dataset>(&namespace, &name, Consistency::Stale).await?;
-            if let Some(found) = found.filter(|found| found.object.metadata.uid == uid)
-                && !self.stays_on_hub(&found.object).await?
+            let stored_dataset = self.objects.get::<Dataset>(&namespace, &name, Consistency::Stale).await?;
+            if let Some(stored_dataset) =
+                stored_dataset.filter(|stored_dataset| stored_dataset.object.metadata.uid == uid)
+                && !self.stays_on_hub(&stored_dataset.object).await?
             {
-                deleted.push((namespace, name));
+                datasets.push((namespace, name));
             }
         }
-        Ok(deleted)
+        Ok(datasets)
     }
 
     /// Whether a dataset outlives its registration: it has copies or tags, or another cluster caches it.
@@ -289,14 +295,14 @@ impl Registrar<'_> {
         }
         let meta = &dataset.metadata;
         let prefix = CacheLocation::INFO.key(&meta.namespace, &format!("{}.", meta.name));
-        let mut is_placed = false;
+        let mut is_cached_elsewhere = false;
         visit_all(self.objects.store.as_ref(), &prefix, Consistency::Linearizable, |page| {
             let mut caches = page.iter().filter_map(|item| self.objects.decode::<CacheLocation>(item).ok());
-            is_placed |=
+            is_cached_elsewhere |=
                 caches.any(|cache| cache.object.spec.dataset == meta.name && cache.object.spec.cluster != self.cluster);
         })
         .await?;
-        Ok(is_placed)
+        Ok(is_cached_elsewhere)
     }
 
     /// Lists the registration records under `prefix` whose namespace and name are not in `names`. Each comes with its
@@ -318,23 +324,19 @@ impl Registrar<'_> {
 
     /// Deletes a registered Dataset from the hub. One that has copies, tags or caches elsewhere is only detached from
     /// its cluster, where it was called `local_name`.
-    async fn deregister(
-        &self,
-        namespace: &str,
-        local_name: &str,
-        registered: &RegistrationRecord,
-    ) -> Result<(), ApiError> {
-        let RegistrationRecord { name, uid } = registered;
+    async fn deregister(&self, namespace: &str, local_name: &str, record: &RegistrationRecord) -> Result<(), ApiError> {
+        let RegistrationRecord { name, uid } = record;
         for _ in 0..MAX_ATTEMPTS {
             let Some(Stored { object: mut dataset, revision }) =
-                self.read_registered::<Dataset>(namespace, registered).await?
+                self.read_registered::<Dataset>(namespace, record).await?
             else {
                 return Ok(());
             };
             if !self.stays_on_hub(&dataset).await? {
-                let this = Preconditions { uid: Some(uid.clone()), resource_version: Some(revision.to_string()) };
-                let how = Deletion { preconditions: this, ..Deletion::default() };
-                match delete_object(self.objects, self.clock.now(), &DATASET, namespace, name, &how).await {
+                let preconditions =
+                    Preconditions { uid: Some(uid.clone()), resource_version: Some(revision.to_string()) };
+                let deletion = Deletion { preconditions, ..Deletion::default() };
+                match delete_object(self.objects, self.clock.now(), &DATASET, namespace, name, &deletion).await {
                     Err(ApiError::Conflict { .. }) => continue,
                     Err(ApiError::NotFound(_)) | Ok(_) => return Ok(()),
                     Err(error) => return Err(error),

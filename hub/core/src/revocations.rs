@@ -165,21 +165,21 @@ pub struct Cutoff {
 /// Computes a revocation date that covers all of an identity's certificates and, for a cluster, those of its nodes. The
 /// date is late enough even if this hub's clock is behind the clock of a hub that issued or revoked a certificate.
 pub async fn cutoff(store: &dyn Store, identity: &Identity, now: Timestamp) -> Result<Cutoff, StoreError> {
-    let last_issued = format!("{LAST_ISSUED}{}", identity.path());
-    let mut before = now;
-    let mut based_on = Vec::new();
+    let last_issued_key = format!("{LAST_ISSUED}{}", identity.path());
+    let mut cutoff_time = now;
+    let mut read_revisions = Vec::new();
     if matches!(identity, Identity::Cluster { .. }) {
-        visit_all(store, &format!("{last_issued}/"), Consistency::Linearizable, |page| {
-            before = page.iter().filter_map(date_of).fold(before, Timestamp::max);
+        visit_all(store, &format!("{last_issued_key}/"), Consistency::Linearizable, |page| {
+            cutoff_time = page.iter().filter_map(date_of).fold(cutoff_time, Timestamp::max);
         })
         .await?;
     }
-    for key in [last_issued, revocation_key(identity)] {
+    for key in [last_issued_key, revocation_key(identity)] {
         let stored = store.get(&key, Consistency::Linearizable).await?;
-        before = before.max(stored.as_ref().and_then(date_of).unwrap_or(now));
-        based_on.push((key, stored.map(|kv| kv.mod_revision)));
+        cutoff_time = cutoff_time.max(stored.as_ref().and_then(date_of).unwrap_or(now));
+        read_revisions.push((key, stored.map(|kv| kv.mod_revision)));
     }
-    Ok(Cutoff { before, based_on })
+    Ok(Cutoff { before: cutoff_time, based_on: read_revisions })
 }
 
 /// The write that revokes all of a user's certificates.
@@ -241,11 +241,11 @@ fn deny_list(stored: &[KeyValue]) -> Denied {
 pub async fn for_certificate(store: &dyn Store, leaf: &Verified) -> Result<Denied, StoreError> {
     let mut keys = keys_covering(&leaf.identity);
     keys.extend(leaf.authority.map(|pin| format!("{AUTHORITIES}{}", pin.to_hex())));
-    let mut stored = Vec::new();
+    let mut revocations = Vec::new();
     for key in keys {
-        stored.extend(store.get(&key, Consistency::Linearizable).await?);
+        revocations.extend(store.get(&key, Consistency::Linearizable).await?);
     }
-    Ok(deny_list(&stored))
+    Ok(deny_list(&revocations))
 }
 
 /// Keeps the in-memory deny list in step with the revocations in the store.

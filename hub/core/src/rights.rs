@@ -184,13 +184,13 @@ impl AuthorizationCache {
     /// a watch fails.
     async fn follow(&self, store: &dyn Store) -> Result<(), StoreError> {
         let mut cache = AuthCache::default();
-        let roles = rbac::prefix();
-        let (items, mut role_watch) = follow(store, &roles).await?;
+        let role_prefix = rbac::prefix();
+        let (items, mut role_watch) = follow(store, &role_prefix).await?;
         items.iter().for_each(|kv| cache.follow(&kv.key, Some(&kv.value)));
         let (items, mut user_watch) = follow(store, USERS).await?;
         items.iter().for_each(|kv| cache.follow(&kv.key, Some(&kv.value)));
-        let providers = IdentityProvider::INFO.prefix();
-        let (items, mut provider_watch) = follow(store, &providers).await?;
+        let provider_prefix = IdentityProvider::INFO.prefix();
+        let (items, mut provider_watch) = follow(store, &provider_prefix).await?;
         items.iter().for_each(|kv| cache.follow(&kv.key, Some(&kv.value)));
         self.change(|old| *old = cache);
         loop {

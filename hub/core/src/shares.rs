@@ -49,21 +49,21 @@ pub async fn shared_dataset(
         Role::INFO.namespace_prefix(namespace),
         RoleBinding::INFO.namespace_prefix(namespace),
     ] {
-        let pages =
+        let load_page =
             |page: Vec<KeyValue>| page.iter().for_each(|kv| rbac::follow(&mut policy, &kv.key, Some(&kv.value)));
-        let visited = visit_all(&*objects.store, &prefix, Consistency::Stale, pages).await;
-        visited.map_err(|source| ObjectError::Store { key: prefix, source })?;
+        let listing = visit_all(&*objects.store, &prefix, Consistency::Stale, load_page).await;
+        listing.map_err(|source| ObjectError::Store { key: prefix, source })?;
     }
 
     // Use the creator's current groups if the hub stores the user, and otherwise those recorded at admission.
-    let stored = objects.get::<User>("", user, Consistency::Stale).await?;
-    let groups = stored.as_ref().map_or(&record.groups, |user| &user.object.spec.groups);
+    let stored_user = objects.get::<User>("", user, Consistency::Stale).await?;
+    let groups = stored_user.as_ref().map_or(&record.groups, |user| &user.object.spec.groups);
     let action = Action { verb: "get", on: shared_inputs::files(namespace, name) };
     if policy.decide(UserInfo { user, groups }, action).is_err() {
         return Ok(None);
     }
-    let found = objects.get::<Dataset>(namespace, name, Consistency::Stale).await?;
-    Ok(found.filter(|found| record.lists(&found.object)))
+    let dataset = objects.get::<Dataset>(namespace, name, Consistency::Stale).await?;
+    Ok(dataset.filter(|dataset| record.lists(&dataset.object)))
 }
 
 /// Marks a job's mount in another namespace, so that [`end_mounts`] deletes it when the share or the job is gone.
@@ -92,41 +92,43 @@ async fn job_exists(objects: &Objects, job: &str) -> Result<bool, ApiError> {
 pub async fn end_mounts(objects: &Objects, now: Timestamp) -> Result<(), ApiError> {
     // Collect the guests' mounts, each with its guest's name.
     let mut mounts = Vec::new();
-    let of_guest = |kv: &KeyValue| {
+    let guest_and_mount = |kv: &KeyValue| {
         let mount = DatasetMount::from_bytes(&kv.value).ok()?;
         Some((mount.metadata.annotations.get(MOUNTED_BY)?.clone(), mount))
     };
-    let pages = |page: Vec<KeyValue>| mounts.extend(page.iter().filter_map(of_guest));
-    visit_all(&*objects.store, &DatasetMount::INFO.prefix(), Consistency::Stale, pages).await?;
+    let collect_mounts = |page: Vec<KeyValue>| mounts.extend(page.iter().filter_map(guest_and_mount));
+    visit_all(&*objects.store, &DatasetMount::INFO.prefix(), Consistency::Stale, collect_mounts).await?;
     if mounts.is_empty() {
         return Ok(());
     }
 
     // Read the roles after the mounts, so that they are at least as new as every mount.
     let mut policy = Policy::default();
-    let pages = |page: Vec<KeyValue>| page.iter().for_each(|kv| rbac::follow(&mut policy, &kv.key, Some(&kv.value)));
-    visit_all(&*objects.store, &rbac::prefix(), Consistency::Linearizable, pages).await?;
+    let load_roles =
+        |page: Vec<KeyValue>| page.iter().for_each(|kv| rbac::follow(&mut policy, &kv.key, Some(&kv.value)));
+    visit_all(&*objects.store, &rbac::prefix(), Consistency::Linearizable, load_roles).await?;
     let KindInfo { group, plural: resource, .. } = DatasetMount::INFO;
     for (user, mount) in &mounts {
         let namespace = &mount.metadata.namespace;
         let name = &format!("dataset:{}", mount.spec.dataset);
-        let on = ActionTarget::Resource { group, resource, subresource: "", namespace, name };
+        let mount_target = ActionTarget::Resource { group, resource, subresource: "", namespace, name };
         let groups = &groups_of(objects, user, mount).await?;
         let allows = |verb, on| policy.decide(UserInfo { user, groups }, Action { verb, on }).is_ok();
 
         // A job's mount needs the job and the right to read the files. Any other needs the right to create it.
-        let stays = match mount.metadata.annotations.get(MOUNTED_FOR) {
+        let may_stay = match mount.metadata.annotations.get(MOUNTED_FOR) {
             Some(job) => {
                 allows("get", shared_inputs::files(namespace, &mount.spec.dataset)) && job_exists(objects, job).await?
             }
-            None => allows("create", on),
+            None => allows("create", mount_target),
         };
-        if stays {
+        if may_stay {
             continue;
         }
         let preconditions = Preconditions { uid: Some(mount.metadata.uid.clone()), resource_version: None };
-        let how = Deletion { preconditions, ..Deletion::default() };
-        match delete_object(objects, now, &Kind::of::<DatasetMount>(), namespace, &mount.metadata.name, &how).await {
+        let deletion = Deletion { preconditions, ..Deletion::default() };
+        match delete_object(objects, now, &Kind::of::<DatasetMount>(), namespace, &mount.metadata.name, &deletion).await
+        {
             Ok(_) | Err(ApiError::NotFound(_) | ApiError::Conflict { .. }) => {}
             Err(error) => return Err(error),
         }

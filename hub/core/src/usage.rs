@@ -49,31 +49,31 @@ async fn add(
     objects: &Objects,
     cluster: &str,
     batch: &Batch,
-    reported: &DatasetKey,
+    reported_key: &DatasetKey,
     was_read: bool,
 ) -> Result<(), ApiError> {
     for _ in 0..MAX_ATTEMPTS {
-        let found = match renames::resolve(objects, reported.clone(), Consistency::Linearizable).await {
+        let resolved_dataset = match renames::resolve(objects, reported_key.clone(), Consistency::Linearizable).await {
             // A dataset that cannot be decoded must not hold up the others.
             Err(error) if error.is_permanent() => None,
-            found => found?,
+            resolved_dataset => resolved_dataset?,
         };
-        let Some((dataset, revision)) = found else { return Ok(()) };
+        let Some((dataset, revision)) = resolved_dataset else { return Ok(()) };
 
         // Without reads, an entry matters only to a Placement that expires when its dataset is idle.
         if !was_read && !expires_when_idle(objects, &dataset).await? {
             return Ok(());
         }
-        if dataset.uid != reported.uid {
+        if dataset.uid != reported_key.uid {
             // The dataset was renamed. Move its records to the new name first, because they may already include this
             // batch, which must not be counted twice.
-            Box::pin(settle_all(objects, prefix_of(&reported.namespace, &reported.name))).await?;
+            Box::pin(settle_all(objects, prefix_of(&reported_key.namespace, &reported_key.name))).await?;
         }
         let key = prefix_of(&dataset.namespace, &dataset.name) + cluster;
-        let stored = objects.store.get(&key, Consistency::Stale).await?;
-        let existing = stored.as_ref().and_then(|kv| Usage::from_bytes(&kv.value));
-        if let Some(record) = &stored
-            && existing.as_ref().is_some_and(|usage| usage.uid != dataset.uid)
+        let stored_record = objects.store.get(&key, Consistency::Stale).await?;
+        let stored_usage = stored_record.as_ref().and_then(|kv| Usage::from_bytes(&kv.value));
+        if let Some(record) = &stored_record
+            && stored_usage.as_ref().is_some_and(|usage| usage.uid != dataset.uid)
         {
             // The record belongs to an earlier dataset of this name. If that dataset was renamed, move the record to it
             // before the key is overwritten.
@@ -81,33 +81,34 @@ async fn add(
         }
 
         // Add the batch. A new record is created only if its dataset has not changed meanwhile.
-        let existing = existing.filter(|usage| usage.uid == dataset.uid);
+        let stored_usage = stored_usage.filter(|usage| usage.uid == dataset.uid);
         let dataset_key = Dataset::INFO.key(&dataset.namespace, &dataset.name);
-        let still_exists = existing.is_none().then_some(Compare::UnchangedSince { key: dataset_key, revision });
-        let mut usage = existing.unwrap_or_else(|| Usage::new(&dataset, cluster));
-        if !usage.add(&dataset, &reported.uid, batch) {
+        let dataset_precondition =
+            stored_usage.is_none().then_some(Compare::UnchangedSince { key: dataset_key, revision });
+        let mut usage = stored_usage.unwrap_or_else(|| Usage::new(&dataset, cluster));
+        if !usage.add(&dataset, &reported_key.uid, batch) {
             return Ok(());
         }
-        let mut txn = writing(&key, stored, &usage);
-        txn.compares.extend(still_exists);
+        let mut txn = writing(&key, stored_record, &usage);
+        txn.compares.extend(dataset_precondition);
         if let TxnOutcome::Committed { .. } = objects.store.txn(txn).await? {
             return Ok(());
         }
     }
-    Err(too_busy(Subject::new(&Dataset::INFO, &reported.name)))
+    Err(too_busy(Subject::new(&Dataset::INFO, &reported_key.name)))
 }
 
 /// Whether a Placement with `expireAfterIdle` selects the dataset.
 async fn expires_when_idle(objects: &Objects, dataset: &ObjectMeta) -> Result<bool, StoreError> {
     let prefix = Placement::INFO.namespace_prefix(&dataset.namespace);
-    let mut found = false;
+    let mut is_selected = false;
     visit_all(&*objects.store, &prefix, Consistency::Stale, |page| {
         let mut placements = page.iter().filter_map(|kv| Placement::from_bytes(&kv.value).ok());
-        found |= placements
+        is_selected |= placements
             .any(|placement| placement.spec.expire_after_idle.is_some() && placement.spec.datasets.includes(dataset));
     })
     .await?;
-    Ok(found)
+    Ok(is_selected)
 }
 
 /// The operations that delete a dataset's usage records, for the transaction that deletes the dataset. The records of
@@ -190,29 +191,29 @@ async fn settle(objects: &Objects, record: &KeyValue) -> Result<(), ApiError> {
     Ok(())
 }
 
-/// Builds the transaction that merges the usage `earlier`, stored in `record`, into the record of the renamed dataset
-/// `to`. Returns `None` while another dataset's record occupies that key.
+/// Builds the transaction that merges `earlier_usage`, stored in `record`, into the record of `renamed_dataset`.
+/// Returns `None` while another dataset's record occupies that key.
 async fn moving(
     objects: &Objects,
     record: &KeyValue,
-    earlier: Usage,
-    to: &ObjectMeta,
+    earlier_usage: Usage,
+    renamed_dataset: &ObjectMeta,
 ) -> Result<Option<Txn>, StoreError> {
-    let key = prefix_of(&to.namespace, &to.name) + &earlier.cluster;
-    let mut usage = Usage::new(to, &earlier.cluster);
+    let key = prefix_of(&renamed_dataset.namespace, &renamed_dataset.name) + &earlier_usage.cluster;
+    let mut usage = Usage::new(renamed_dataset, &earlier_usage.cluster);
 
     // If the new dataset has the same name, the record is replaced in place.
     if key == record.key {
-        usage.inherit(earlier);
+        usage.inherit(earlier_usage);
         return Ok(Some(Txn::replace(key, record.mod_revision, usage.to_bytes())));
     }
-    let stored = objects.store.get(&key, Consistency::Stale).await?;
-    let mut usage = stored.as_ref().and_then(|kv| Usage::from_bytes(&kv.value)).unwrap_or(usage);
-    usage.inherit(earlier);
-    let mut txn = writing(&key, stored, &usage);
+    let target_record = objects.store.get(&key, Consistency::Stale).await?;
+    let mut usage = target_record.as_ref().and_then(|kv| Usage::from_bytes(&kv.value)).unwrap_or(usage);
+    usage.inherit(earlier_usage);
+    let mut txn = writing(&key, target_record, &usage);
     txn.compares.push(Compare::UnchangedSince { key: record.key.clone(), revision: record.mod_revision });
     txn.ops.push(Op::Delete { key: record.key.clone() });
-    Ok((usage.uid == to.uid).then_some(txn))
+    Ok((usage.uid == renamed_dataset.uid).then_some(txn))
 }
 
 /// The transaction that stores `usage` at `key`, provided that the key is still as it was read in `stored`.

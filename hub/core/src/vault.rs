@@ -144,22 +144,22 @@ impl Vault {
     pub fn open(&self, key: &str, stored: &[u8]) -> Result<Zeroizing<Vec<u8>>, VaultError> {
         let malformed = || VaultError::Malformed { key: key.to_owned() };
         let value: Value = serde_json::from_slice(stored).map_err(|_| malformed())?;
-        let text = value.get(FIELD).and_then(Value::as_str).ok_or_else(malformed)?;
-        let id = value.get(KEY_FIELD).and_then(Value::as_str);
-        let sealed = STANDARD.decode(text).map_err(|_| malformed())?;
+        let base64_text = value.get(FIELD).and_then(Value::as_str).ok_or_else(malformed)?;
+        let data_key_id = value.get(KEY_FIELD).and_then(Value::as_str);
+        let sealed = STANDARD.decode(base64_text).map_err(|_| malformed())?;
         // Accept only the exact encoding that `seal` produces.
-        if stored_form(&sealed, id).as_bytes() != stored {
+        if stored_form(&sealed, data_key_id).as_bytes() != stored {
             return Err(malformed());
         }
-        let aad = associated_data(key, id);
-        let (nonce, text) = sealed.split_at_checked(NONCE_BYTES).ok_or_else(malformed)?;
+        let aad = associated_data(key, data_key_id);
+        let (nonce, ciphertext) = sealed.split_at_checked(NONCE_BYTES).ok_or_else(malformed)?;
         let nonce = XNonce::try_from(nonce).map_err(|_| malformed())?;
         let ciphers = self.ciphers();
-        let candidates = ciphers.iter().filter(|keyed| id.is_none_or(|id| id == keyed.id));
-        let opened = candidates
-            .into_iter()
-            .find_map(|keyed| keyed.cipher.decrypt(&nonce, Payload { msg: text, aad: &aad }).map(Zeroizing::new).ok());
-        opened.ok_or_else(|| VaultError::WrongKey { key: key.to_owned() })
+        let candidates = ciphers.iter().filter(|keyed| data_key_id.is_none_or(|data_key_id| data_key_id == keyed.id));
+        let plaintext = candidates.into_iter().find_map(|keyed| {
+            keyed.cipher.decrypt(&nonce, Payload { msg: ciphertext, aad: &aad }).map(Zeroizing::new).ok()
+        });
+        plaintext.ok_or_else(|| VaultError::WrongKey { key: key.to_owned() })
     }
 
     /// Re-encrypts a value with the active key; `None` if it already uses that key.

@@ -181,18 +181,18 @@ impl Blocks {
     /// hub lacks, and stops before the total exceeds `MAX_BLOCK_BYTES`.
     pub(crate) async fn more(&self, first: &Bytes, names: &[Bytes]) -> Result<Vec<Bytes>, BlockError> {
         let hashes = block_hashes(names)?;
-        let mut bytes = first.len();
+        let mut response_bytes = first.len();
         self.blocking(move |store| {
-            let mut found = Vec::new();
+            let mut blocks = Vec::new();
             for hash in &hashes {
                 let Some(block) = store.local.get(hash)? else { continue };
-                bytes += block.len();
-                if bytes > MAX_BLOCK_BYTES {
+                response_bytes += block.len();
+                if response_bytes > MAX_BLOCK_BYTES {
                     break;
                 }
-                found.push(block);
+                blocks.push(block);
             }
-            Ok(found)
+            Ok(blocks)
         })
         .await
     }
@@ -214,70 +214,73 @@ impl Blocks {
             wanted.clear();
             return (Vec::new(), true);
         };
-        let mut found = Vec::new();
+        let mut fetched_blocks = Vec::new();
         let mut batch_size = MAX_NAMES;
-        while !wanted.is_empty() && total_bytes(&found) < 4 * MAX_BLOCK_BYTES as u64 {
-            let requested = &wanted[..batch_size.min(wanted.len())];
-            let mut received = peers.blocks(requested).await;
-            if received.is_empty() && ask == Ask::HubsAndAgents {
-                received = self.repairs.ask_agents(agents, requested).await;
+        while !wanted.is_empty() && total_bytes(&fetched_blocks) < 4 * MAX_BLOCK_BYTES as u64 {
+            let requested_hashes = &wanted[..batch_size.min(wanted.len())];
+            let mut received_blocks = peers.blocks(requested_hashes).await;
+            if received_blocks.is_empty() && ask == Ask::HubsAndAgents {
+                received_blocks = self.repairs.ask_agents(agents, requested_hashes).await;
             }
             // The first block is not requested again even if nobody has it, so that the loop always advances.
-            let mut settled = HashSet::from([requested[0]]);
-            received.retain(|block| {
+            let mut settled_hashes = HashSet::from([requested_hashes[0]]);
+            received_blocks.retain(|block| {
                 let hash = BlockHash::of(block);
-                settled.insert(hash);
-                requested.contains(&hash)
+                settled_hashes.insert(hash);
+                requested_hashes.contains(&hash)
             });
             // A hub that lacks the first block sends none, so asking for many more would be wasted.
-            batch_size = if received.is_empty() { 1 } else { MAX_NAMES };
-            wanted.retain(|hash| !settled.contains(hash));
-            found.extend(received);
+            batch_size = if received_blocks.is_empty() { 1 } else { MAX_NAMES };
+            wanted.retain(|hash| !settled_hashes.contains(hash));
+            fetched_blocks.extend(received_blocks);
         }
-        if found.is_empty() {
-            return (found, true);
+        if fetched_blocks.is_empty() {
+            return (fetched_blocks, true);
         }
 
         // Store the blocks for `namespace`, if this hub's disk has room.
         let space = space.clone();
-        let blocks = found.clone();
+        let blocks = fetched_blocks.clone();
         let namespace = namespace.to_owned();
-        let stored = self.blocking(move |store| {
+        let store_task = self.blocking(move |store| {
             space.admit_local_files(total_bytes(&blocks)).map_err(BlockError::NoSpace)?;
             Ok(store.local.put(&blocks, &namespace)?)
         });
         // The blocks are valid; failing to store them only costs the next reader a fetch.
         let warn =
             |error: &BlockError| tracing::warn!(error = error as &dyn std::error::Error, "cannot store fetched blocks");
-        (found, stored.await.inspect_err(warn).is_ok())
+        (fetched_blocks, store_task.await.inspect_err(warn).is_ok())
     }
 
     /// Walks the trees under `tops`, and fetches the blocks that this hub lacks. It succeeds even if some cannot be
     /// fetched or stored, so check the trees afterwards.
     async fn fetch_missing(&self, tops: Vec<BlockHash>, namespace: &str, ask: Ask) -> Result<(), BlockError> {
-        let mut seen: HashSet<BlockHash> = tops.iter().copied().collect();
-        let mut waiting = tops;
-        while !waiting.is_empty() {
+        let mut seen_hashes: HashSet<BlockHash> = tops.iter().copied().collect();
+        let mut unvisited_hashes = tops;
+        while !unvisited_hashes.is_empty() {
             // Read the next batch locally: blocks that are present yield their children, and the others are fetched.
-            let next = waiting.split_off(waiting.len().saturating_sub(MAX_NAMES));
+            let batch = unvisited_hashes.split_off(unvisited_hashes.len().saturating_sub(MAX_NAMES));
             let read_local = self.blocking(move |store| {
                 let mut children = Vec::new();
-                let mut missing = Vec::new();
-                for hash in next.into_iter().filter(|hash| !store.local.is_known_complete(hash)) {
+                let mut missing_hashes = Vec::new();
+                for hash in batch.into_iter().filter(|hash| !store.local.is_known_complete(hash)) {
                     match store.local.get(&hash)? {
                         Some(block) => children.extend(below(&block)),
-                        None => missing.push(hash),
+                        None => missing_hashes.push(hash),
                     }
                 }
-                Ok((children, missing))
+                Ok((children, missing_hashes))
             });
-            let (mut children, mut missing) = read_local.await?;
-            while !missing.is_empty() {
+            let (mut children, mut missing_hashes) = read_local.await?;
+            while !missing_hashes.is_empty() {
                 // Give up if the blocks could not be stored: fetching more would be wasted.
-                let (fetched, true) = self.fetch_some(&mut missing, namespace, ask).await else { return Ok(()) };
+                let (fetched, were_stored) = self.fetch_some(&mut missing_hashes, namespace, ask).await;
+                if !were_stored {
+                    return Ok(());
+                }
                 children.extend(fetched.iter().flat_map(|block| below(block)));
             }
-            waiting.extend(children.into_iter().filter(|child| seen.insert(*child)));
+            unvisited_hashes.extend(children.into_iter().filter(|child| seen_hashes.insert(*child)));
         }
         Ok(())
     }

@@ -140,17 +140,17 @@ impl Keys {
             }
         }
         // During a rotation, Secrets can be encrypted with either key.
-        let active = data_dir.data_key()?;
-        let mut others = Vec::new();
+        let active_key = data_dir.data_key()?;
+        let mut spare_keys = Vec::new();
         for id in data_dir.stored_key_ids(SharedKey::Secrets)? {
-            others.extend(data_dir.stored_key(SharedKey::Secrets, &id)?.as_ref().and_then(read_data_key));
+            spare_keys.extend(data_dir.stored_key(SharedKey::Secrets, &id)?.as_ref().and_then(read_data_key));
         }
-        let vault = Arc::new(Vault::new(&active));
-        vault.replace(&active, &others);
+        let vault = Arc::new(Vault::new(&active_key));
+        vault.replace(&active_key, &spare_keys);
         Ok(Self {
             trust: watch::channel(trust).0,
             vault,
-            data_key: RwLock::new(active),
+            data_key: RwLock::new(active_key),
             status: watch::Sender::new(KeyStatus::Unchecked),
             trust_domain,
             disk_lock: Mutex::default(),
@@ -264,26 +264,26 @@ impl Keys {
             return Err(ApiError::NotNow { message: format!("the {key} key is already being rotated") });
         }
         let now = clock.now();
-        let former = self.in_use(key);
+        let former_id = self.in_use(key);
         // Generate the next key. A new CA also needs a trust bundle for the transition: its own certificate, a copy
         // cross-signed by the current CA, and the current CA's certificate.
         let (next_id, secret, certificates) = match key {
             SharedKey::Authority => {
                 let issuing = self.trust().issuing;
-                let next = Authority::generate(self.trust_domain.clone(), now).map_err(internal)?;
-                let cross_signed = issuing.cross_sign(&next, now).map_err(internal)?;
-                let certificates = format!("{}{cross_signed}{}", next.cert_pem(), issuing.cert_pem());
-                (next.spki_pin().to_hex(), next.key_pem(), certificates)
+                let next_key = Authority::generate(self.trust_domain.clone(), now).map_err(internal)?;
+                let cross_signed = issuing.cross_sign(&next_key, now).map_err(internal)?;
+                let certificates = format!("{}{cross_signed}{}", next_key.cert_pem(), issuing.cert_pem());
+                (next_key.spki_pin().to_hex(), next_key.key_pem(), certificates)
             }
             SharedKey::Secrets => {
-                let next = Zeroizing::new(rand::random::<[u8; KEY_BYTES]>());
-                (key_id(&next), data_key_text(&next), String::new())
+                let next_key = Zeroizing::new(rand::random::<[u8; KEY_BYTES]>());
+                (key_id(&next_key), data_key_text(&next_key), String::new())
             }
         };
 
         // Save the key before the record announces it, so that other hubs can fetch it.
         self.data_dir.store_key(key, &next_id, &secret).map_err(internal)?;
-        let rotation = Rotation::begin(former, next_id, certificates, now);
+        let rotation = Rotation::begin(former_id, next_id, certificates, now);
         let value = serde_json::to_vec(&rotation).map_err(internal)?;
         match objects.store.txn(Txn::create(rotation_key(key), value)).await? {
             TxnOutcome::Committed { .. } => Ok(()),

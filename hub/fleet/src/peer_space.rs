@@ -18,20 +18,20 @@ const INTERVAL: Duration = Duration::from_secs(2);
 /// Keeps `space` up to date with the other hubs' free space, and logs when this hub's own becomes low. Runs forever.
 pub fn follow(space: Space, peers: Arc<Peers>) -> BoxFuture<'static, ()> {
     Box::pin(async move {
-        let mut previous = BTreeMap::new();
+        let mut previous_answers = BTreeMap::new();
         let mut was_low = false;
         loop {
-            let mut others = peers.hubs();
-            others.retain(|hub| hub.id != peers.own());
-            let answers = join_all(others.iter().map(|hub| ask(&peers, hub))).await;
-            let answers: BTreeMap<u64, PeerSpace> = others.iter().map(|hub| hub.id).zip(answers).collect();
+            let mut other_hubs = peers.hubs();
+            other_hubs.retain(|hub| hub.id != peers.own());
+            let answers = join_all(other_hubs.iter().map(|hub| ask(&peers, hub))).await;
+            let answers: BTreeMap<u64, PeerSpace> = other_hubs.iter().map(|hub| hub.id).zip(answers).collect();
             // A hub that misses one round may only be busy, so use its answer from the previous round.
-            let mut effective = answers.clone();
-            for (id, answer) in effective.iter_mut().filter(|(_, answer)| **answer == PeerSpace::Silent) {
-                *answer = previous.get(id).copied().unwrap_or(PeerSpace::Silent);
+            let mut effective_answers = answers.clone();
+            for (id, answer) in effective_answers.iter_mut().filter(|(_, answer)| **answer == PeerSpace::Silent) {
+                *answer = previous_answers.get(id).copied().unwrap_or(PeerSpace::Silent);
             }
-            space.set_peers(effective);
-            previous = answers;
+            space.set_peers(effective_answers);
+            previous_answers = answers;
 
             // Warn once each time that this hub's own space becomes low.
             let finding = space.room().and_then(|room| room.finding(""));

@@ -167,24 +167,24 @@ impl From<BlockError> for Status {
 async fn receive_blocks(mut stream: Streaming<v1::Block>, store: Blocks) -> Result<u64, Status> {
     let mut batch = Batch::default();
     let mut namespace = String::new();
-    let mut count = 0;
-    let received = async {
-        let late = |_| Status::deadline_exceeded("the next block did not arrive in time");
-        while let Some(block) = tokio::time::timeout(NEXT_BLOCK, stream.message()).await.map_err(late)?? {
+    let mut block_count = 0;
+    let receive_all = async {
+        let timeout_status = |_| Status::deadline_exceeded("the next block did not arrive in time");
+        while let Some(block) = tokio::time::timeout(NEXT_BLOCK, stream.message()).await.map_err(timeout_status)?? {
             verify(&block.hash, &block.data)?;
             namespace = block.namespace;
-            count += 1;
-            if let Some(full) = batch.push(block.data) {
-                store.put(full, namespace.clone()).await?;
+            block_count += 1;
+            if let Some(full_batch) = batch.push(block.data) {
+                store.put(full_batch, namespace.clone()).await?;
             }
         }
         Ok::<_, Status>(())
     };
-    let received = received.await;
+    let outcome = receive_all.await;
     if !batch.blocks.is_empty() {
         store.put(batch.blocks, namespace).await?;
     }
-    received.map(|()| count)
+    outcome.map(|()| block_count)
 }
 
 #[tonic::async_trait]
@@ -236,8 +236,8 @@ impl AgentService for Sessions {
         caller(&request)?;
         let v1::BlockRequest { hash: name, more } = request.into_inner();
         let hash = block_hash(&name)?;
-        let found = self.context.blocks.get(hash).await?;
-        let data = found.ok_or_else(|| Status::not_found(format!("no hub has block {hash}")))?;
+        let block = self.context.blocks.get(hash).await?;
+        let data = block.ok_or_else(|| Status::not_found(format!("no hub has block {hash}")))?;
         let more = self.context.blocks.more(&data, &more).await?;
         Ok(Response::new(v1::Block { hash: name, data, more, ..v1::Block::default() }))
     }

@@ -129,18 +129,18 @@ impl Splices {
         awaits: Option<(String, oneshot::Sender<Stream>)>,
     ) -> Result<Reservation, String> {
         let mut entries = self.entries();
-        let own = entries.values().filter(|entry| entry.caller == caller).count();
-        if entries.len() >= MAX_SPLICES || own >= MAX_SPLICES_OF_CLUSTER {
+        let caller_splices = entries.values().filter(|entry| entry.caller == caller).count();
+        if entries.len() >= MAX_SPLICES || caller_splices >= MAX_SPLICES_OF_CLUSTER {
             return Err(format!(
-                "this hub relays {} connections, {own} of them for {caller}, and its limits are {MAX_SPLICES} and \
-                 {MAX_SPLICES_OF_CLUSTER}",
+                "this hub relays {} connections, {caller_splices} of them for {caller}, and its limits are \
+                 {MAX_SPLICES} and {MAX_SPLICES_OF_CLUSTER}",
                 entries.len()
             ));
         }
-        let number = rand::random();
+        let ticket = rand::random();
         let closed = CancellationToken::new();
-        entries.insert(number, Entry { caller: caller.to_owned(), awaits, closed: closed.clone() });
-        Ok(Reservation { splices: self.clone(), number, closed })
+        entries.insert(ticket, Entry { caller: caller.to_owned(), awaits, closed: closed.clone() });
+        Ok(Reservation { splices: self.clone(), number: ticket, closed })
     }
 
     /// Asks the agent of cluster `owner` to dial this hub, and splices its connection with that of cluster `reader`.

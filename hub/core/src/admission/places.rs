@@ -57,9 +57,9 @@ pub(crate) async fn check(
     let is_unprivileged = matches!(origin, Origin::Request { is_administrator: false, .. } | Origin::Cluster(_));
 
     // Grants select objects of these kinds by their labels, so the labels are what must be checked.
-    if is_unprivileged
-        && (is::<Namespace>(info) || is::<Cluster>(info) || is::<Storage>(info) || is::<BackupRepository>(info))
-    {
+    let is_selected_by_labels =
+        is::<Namespace>(info) || is::<Cluster>(info) || is::<Storage>(info) || is::<BackupRepository>(info);
+    if is_unprivileged && is_selected_by_labels {
         return check_labels(objects, info, object, old).await;
     }
     let mut needs = added_needs(info, object, old);
@@ -70,20 +70,20 @@ pub(crate) async fn check(
             needs.push(own_cluster);
         }
     }
-    let declares = is_unprivileged && declares_site(object, old);
-    if needs.is_empty() && !declares {
+    let user_declares_site = is_unprivileged && declares_site(object, old);
+    if needs.is_empty() && !user_declares_site {
         return Ok(());
     }
     let grants = load(objects).await?;
     let namespace = stored::meta(object, "namespace");
-    let checked = match origin {
+    let grant_check = match origin {
         // A member cluster can register objects in any namespace, so its error must not reveal what the namespace may
         // use instead. Only `admit` adds that hint.
         Origin::Cluster(_) => grants.check(namespace, &needs),
         _ => grants.admit(namespace, &needs),
     };
-    checked.map_err(|message| AdmissionError::NotGranted { message })?;
-    if declares && !grants.is_open_to(namespace) {
+    grant_check.map_err(|message| AdmissionError::NotGranted { message })?;
+    if user_declares_site && !grants.is_open_to(namespace) {
         return Err(AdmissionError::Forbidden { message: format!("{DECLARED_SITE}: leave out `cloud` and `region`") });
     }
     Ok(())
@@ -97,13 +97,13 @@ async fn check_labels(
     old: Option<&Value>,
 ) -> Result<(), AdmissionError> {
     let labels = |object: &Value| labels_of(object.to_string().as_bytes());
-    let old = old.map(labels).unwrap_or_default();
-    let new = labels(object);
-    if old == new {
+    let old_labels = old.map(labels).unwrap_or_default();
+    let new_labels = labels(object);
+    if old_labels == new_labels {
         return Ok(());
     }
     let grants = load_all(objects, Consistency::Linearizable).await?;
-    let Some(key) = grants.changed_label(info.kind, &old, &new) else { return Ok(()) };
+    let Some(key) = grants.changed_label(info.kind, &old_labels, &new_labels) else { return Ok(()) };
     let message =
         format!("an AccessGrant selects {} by the label {key}, so only administrators change it", info.plural);
     Err(AdmissionError::Forbidden { message })

@@ -74,30 +74,29 @@ async fn permit<O: HubOperation>(
         )));
     }
     for target in targets {
-        // Look up the target. `found` holds the cluster that owns it, and its metadata.
-        let (kind, name, need, found) = match target {
+        let (kind, name, need, owner_and_metadata) = match target {
             Target::Storage(name) => {
-                let found = objects.get::<Storage>("", name, Consistency::Linearizable).await?;
+                let stored_target = objects.get::<Storage>("", name, Consistency::Linearizable).await?;
                 (
                     Storage::INFO.kind,
                     name,
                     Need::Storage(name.to_owned()),
-                    found.map(|stored| (stored.object.spec.cluster, stored.object.metadata)),
+                    stored_target.map(|stored| (stored.object.spec.cluster, stored.object.metadata)),
                 )
             }
             Target::Repository(name) => {
-                let found = objects.get::<BackupRepository>("", name, Consistency::Linearizable).await?;
+                let stored_target = objects.get::<BackupRepository>("", name, Consistency::Linearizable).await?;
                 (
                     BackupRepository::INFO.kind,
                     name,
                     Need::Repository(name.to_owned()),
-                    found.map(|stored| (stored.object.spec.cluster, stored.object.metadata)),
+                    stored_target.map(|stored| (stored.object.spec.cluster, stored.object.metadata)),
                 )
             }
             Target::Outside => continue,
         };
         let needs = [Need::Cluster(cluster.to_owned()), need];
-        let is_permitted = match found {
+        let is_permitted = match owner_and_metadata {
             None => false,
             Some((owner, metadata)) if owner == cluster || is_shared_with(&metadata, cluster) => true,
             // Ignore the catch-all AccessGrant `open`. A cluster can register operations in any namespace, so that

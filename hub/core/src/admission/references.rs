@@ -63,13 +63,13 @@ async fn check_in_any_order(objects: &Objects, info: &KindInfo, object: &Value) 
         // Skip a dataset of another namespace, because the error would list that namespace's datasets. The API checks
         // such a dataset itself, after it has checked the caller's right to read it.
         if namespace == process.metadata.namespace {
-            let at = Path::root("spec").key("dataset").key("name");
-            require::<Dataset>(objects, namespace, name, &at, &mut errors, &mut Admitted::default()).await?;
+            let field_path = Path::root("spec").key("dataset").key("name");
+            require::<Dataset>(objects, namespace, name, &field_path, &mut errors, &mut Admitted::default()).await?;
         }
     } else {
         match Box::pin(require_all(objects, info, object)).await {
-            Err(AdmissionError::Invalid(found)) if only_missing(&found) => errors = found,
-            checked => return checked,
+            Err(AdmissionError::Invalid(field_errors)) if only_missing(&field_errors) => errors = field_errors,
+            outcome => return outcome,
         }
     }
     Ok(Admitted { missing: errors.0.iter().map(ToString::to_string).collect(), ..Admitted::default() })
@@ -99,10 +99,10 @@ pub(super) async fn require_all(
     }
     if is::<Storage>(info) {
         let storage = Storage::from_value(object)?;
-        let at = Path::root("spec").key("cluster");
+        let cluster_field = Path::root("spec").key("cluster");
         let mut admitted = Admitted::default();
         let mut errors = FieldErrors::default();
-        require::<Cluster>(objects, "", &storage.spec.cluster, &at, &mut errors, &mut admitted).await?;
+        require::<Cluster>(objects, "", &storage.spec.cluster, &cluster_field, &mut errors, &mut admitted).await?;
         return if errors.is_empty() { Ok(admitted) } else { Err(AdmissionError::Invalid(errors)) };
     }
     Ok(Admitted::default())
@@ -114,15 +114,15 @@ async fn check_backup(objects: &Objects, backup: &DataBackup) -> Result<Admitted
     let mut errors = FieldErrors::default();
     let spec = Path::root("spec");
     let namespace = &backup.metadata.namespace;
-    let at = spec.key("dataset");
-    require::<Dataset>(objects, namespace, &backup.spec.dataset, &at, &mut errors, &mut admitted).await?;
+    let field_path = spec.key("dataset");
+    require::<Dataset>(objects, namespace, &backup.spec.dataset, &field_path, &mut errors, &mut admitted).await?;
     // A backup may have one of Fluid's backup paths instead of a repository. As in Fluid, a problem with that path is
     // reported in the operation's final status.
     let repository = &backup.spec.repository;
     if !repository.is_empty() {
-        let at = spec.key("repository");
+        let field_path = spec.key("repository");
         let namespace = grantee(&backup.metadata);
-        require::<BackupRepository>(objects, namespace, repository, &at, &mut errors, &mut admitted).await?;
+        require::<BackupRepository>(objects, namespace, repository, &field_path, &mut errors, &mut admitted).await?;
     }
     if errors.is_empty() { Ok(admitted) } else { Err(AdmissionError::Invalid(errors)) }
 }
@@ -133,8 +133,9 @@ async fn check_restore(objects: &Objects, restore: &DataRestore) -> Result<Admit
     let mut errors = FieldErrors::default();
     let spec = Path::root("spec");
     let namespace = grantee(&restore.metadata);
-    let at = spec.key("repository");
-    require::<BackupRepository>(objects, namespace, &restore.spec.repository, &at, &mut errors, &mut admitted).await?;
+    let field_path = spec.key("repository");
+    require::<BackupRepository>(objects, namespace, &restore.spec.repository, &field_path, &mut errors, &mut admitted)
+        .await?;
     let storage = &restore.spec.storage;
     if !storage.is_empty() {
         require::<Storage>(objects, namespace, storage, &spec.key("storage"), &mut errors, &mut admitted).await?;
@@ -148,12 +149,19 @@ async fn check_load(objects: &Objects, load: &DataLoad) -> Result<Admitted, Admi
     let mut errors = FieldErrors::default();
     let spec = Path::root("spec");
     let (namespace, name) = load.dataset();
-    let at = spec.key("dataset").key("name");
-    require::<Dataset>(objects, namespace, name, &at, &mut errors, &mut admitted).await?;
+    let field_path = spec.key("dataset").key("name");
+    require::<Dataset>(objects, namespace, name, &field_path, &mut errors, &mut admitted).await?;
     if !load.spec.cluster.is_empty() {
-        let at = spec.key("cluster");
-        require::<Cluster>(objects, grantee(&load.metadata), &load.spec.cluster, &at, &mut errors, &mut admitted)
-            .await?;
+        let field_path = spec.key("cluster");
+        require::<Cluster>(
+            objects,
+            grantee(&load.metadata),
+            &load.spec.cluster,
+            &field_path,
+            &mut errors,
+            &mut admitted,
+        )
+        .await?;
     }
     // Drop the preconditions on the referenced objects. A load uses the dataset's latest state, so a concurrent change
     // must not fail its creation.
@@ -168,26 +176,35 @@ async fn check_migrate(objects: &Objects, migrate: &DataMigrate) -> Result<Admit
     let mut errors = FieldErrors::default();
     let spec = Path::root("spec");
     // An import names its dataset in `to`, and every other migration in `from`.
-    let end = if migrate.spec.from.external_storage.is_some() { "to" } else { "from" };
-    let dataset_at = spec.key(end).key("dataset").key("name");
+    let dataset_end = if migrate.spec.from.external_storage.is_some() { "to" } else { "from" };
+    let dataset_field = spec.key(dataset_end).key("dataset").key("name");
     let (namespace, name) = migrate.dataset().unwrap_or_default();
-    let dataset = require::<Dataset>(objects, namespace, name, &dataset_at, &mut errors, &mut admitted).await?;
+    let dataset = require::<Dataset>(objects, namespace, name, &dataset_field, &mut errors, &mut admitted).await?;
 
     // Each Storage must exist, and so must its cluster.
-    for (named, at) in migrate.storage_fields() {
-        let target = &named.name;
-        let storage_at = at.key("name");
-        let Some(storage) =
-            require::<Storage>(objects, grantee(&migrate.metadata), target, &storage_at, &mut errors, &mut admitted)
-                .await?
+    for (storage_reference, field_path) in migrate.storage_fields() {
+        let storage_name = &storage_reference.name;
+        let storage_field = field_path.key("name");
+        let Some(storage) = require::<Storage>(
+            objects,
+            grantee(&migrate.metadata),
+            storage_name,
+            &storage_field,
+            &mut errors,
+            &mut admitted,
+        )
+        .await?
         else {
             continue;
         };
         let cluster = &storage.spec.cluster;
         if objects.get::<Cluster>("", cluster, Consistency::Stale).await?.is_none() {
-            let problem =
-                format!("no Cluster named {}; the Storage {} belongs to it", printable(cluster), printable(target));
-            errors.push_as(Cause::NotFound(None), &storage_at, problem);
+            let problem = format!(
+                "no Cluster named {}; the Storage {} belongs to it",
+                printable(cluster),
+                printable(storage_name)
+            );
+            errors.push_as(Cause::NotFound(None), &storage_field, problem);
         }
     }
     if !errors.is_empty() {
@@ -195,6 +212,20 @@ async fn check_migrate(objects: &Objects, migrate: &DataMigrate) -> Result<Admit
     }
     // Look for a conflicting migration. One that is created concurrently also writes the dataset, which was read above,
     // so it is either listed here or makes this transaction conflict.
+    refuse_conflicting_migration(objects, migrate).await?;
+    // Rewrite the dataset unchanged. Two migrations that are created for it at the same time then conflict, and the
+    // retry of the second sees the first.
+    if let Some(dataset) = dataset {
+        let key = dataset.key();
+        let value = objects.encode(&dataset)?;
+        admitted.ops.push(Op::Put { key, value });
+    }
+    Ok(admitted)
+}
+
+/// Fails if an unfinished migration of the same dataset conflicts with `migrate`.
+async fn refuse_conflicting_migration(objects: &Objects, migrate: &DataMigrate) -> Result<(), AdmissionError> {
+    let (namespace, name) = migrate.dataset().unwrap_or_default();
     let prefix = DataMigrate::INFO.namespace_prefix(&migrate.metadata.namespace);
     let refuse_conflict = |kv: &KeyValue| {
         let other = objects.decode::<DataMigrate>(kv)?.object;
@@ -225,15 +256,7 @@ async fn check_migrate(objects: &Objects, migrate: &DataMigrate) -> Result<Admit
         }
     })
     .await?;
-    outcome?;
-    // Rewrite the dataset unchanged. Two migrations that are created for it at the same time then conflict, and the
-    // retry of the second sees the first.
-    if let Some(dataset) = dataset {
-        let key = dataset.key();
-        let value = objects.encode(&dataset)?;
-        admitted.ops.push(Op::Put { key, value });
-    }
-    Ok(admitted)
+    outcome
 }
 
 /// The namespace whose grants limit an object. Empty for an administrator's object, which is exempt from grants.
@@ -242,7 +265,7 @@ fn grantee(metadata: &ObjectMeta) -> &str {
 }
 
 /// Reads a referenced object, and adds to `admitted` a precondition that it is unchanged. If it is missing or being
-/// deleted, adds an error for the field `at` to `errors` and returns `None`.
+/// deleted, adds an error for `field_path` to `errors` and returns `None`.
 ///
 /// The error for a missing object lists the existing names. For a cluster-scoped kind, `namespace` is the [`grantee`],
 /// and only the names that it is granted are listed.
@@ -250,24 +273,26 @@ async fn require<R: Resource>(
     objects: &Objects,
     namespace: &str,
     name: &str,
-    at: &Path,
+    field_path: &Path,
     errors: &mut FieldErrors,
     admitted: &mut Admitted,
 ) -> Result<Option<R>, AdmissionError> {
     if R::INFO.name_rule.problem(name).is_none()
-        && let Some(found) = objects.get::<R>(namespace, name, Consistency::Linearizable).await?
+        && let Some(stored_object) = objects.get::<R>(namespace, name, Consistency::Linearizable).await?
     {
-        if found.object.meta().deletion_timestamp.is_some() {
-            errors.invalid(at, name, format!("this {} is being deleted", R::INFO.kind));
+        if stored_object.object.meta().deletion_timestamp.is_some() {
+            errors.invalid(field_path, name, format!("this {} is being deleted", R::INFO.kind));
             return Ok(None);
         }
-        admitted.compares.push(Compare::UnchangedSince { key: found.object.key(), revision: found.revision });
-        return Ok(Some(found.object));
+        admitted
+            .compares
+            .push(Compare::UnchangedSince { key: stored_object.object.key(), revision: stored_object.revision });
+        return Ok(Some(stored_object.object));
     }
     // The object is missing. The rest only builds the error's list of existing names.
     let prefix = R::INFO.key(namespace, "");
-    let is_limited = R::INFO.scope == Scope::Cluster && !namespace.is_empty();
-    let grants = if is_limited { crate::grants::load(objects).await? } else { Grants::default() };
+    let is_limited_by_grants = R::INFO.scope == Scope::Cluster && !namespace.is_empty();
+    let grants = if is_limited_by_grants { crate::grants::load(objects).await? } else { Grants::default() };
     // If grants will filter the names, the store cannot know how many are needed, so all are listed.
     let request = ListRequest { prefix, limit: grants.is_open().then_some(MAX_NAMES), ..ListRequest::default() };
     let listing = objects.store.list(request).await?;
@@ -281,13 +306,13 @@ async fn require<R: Resource>(
         names.truncate(MAX_NAMES);
         names.push("…");
     }
-    let existing =
+    let existing_names =
         if names.is_empty() { "there are none".to_owned() } else { format!("there are: {}", names.join(", ")) };
     let missing = MissingObject { kind: R::INFO.kind.to_owned(), name: name.to_owned() };
     errors.push_as(
         Cause::NotFound(Some(missing)),
-        at,
-        format!("no {} named {}; {existing}", R::INFO.kind, printable(name)),
+        field_path,
+        format!("no {} named {}; {existing_names}", R::INFO.kind, printable(name)),
     );
     Ok(None)
 }

@@ -43,8 +43,9 @@ pub fn check<'a>(
 
         // Warn about the datasets and copies that the rule no longer names.
         let mut warnings = Vec::from_iter(old.as_ref().and_then(|old| deselection(&rule, old)));
-        let paths = old.iter().flat_map(|old| &old.storages.paths);
-        for (storage, path) in paths.filter(|(storage, path)| rule.spec.storages.paths.get(*storage) != Some(*path)) {
+        let old_paths = old.iter().flat_map(|old| &old.storages.paths);
+        for (storage, path) in old_paths.filter(|(storage, path)| rule.spec.storages.paths.get(*storage) != Some(*path))
+        {
             warnings.push(format!(
                 "rule {} no longer names the copy at {path} in Storage {storage}, which stays but may not be updated; to \
                  keep it current, give all targets in one command",
@@ -57,12 +58,12 @@ pub fn check<'a>(
         if points == 0 {
             return Ok(warnings);
         }
-        let before = duration_text(keep_seconds);
-        let after = duration_text(rule.spec.keep_seconds());
-        let effect = format!("existing restore points ({points}) expire after {after} instead of {before}");
+        let old_keep = duration_text(keep_seconds);
+        let new_keep = duration_text(rule.spec.keep_seconds());
+        let effect = format!("existing restore points ({points}) expire after {new_keep} instead of {old_keep}");
         if rule.spec.keep.is_none() {
             let mut errors = FieldErrors::default();
-            let advice = format!("give --keep {before} to keep them, or --keep {after} to accept that");
+            let advice = format!("give --keep {old_keep} to keep them, or --keep {new_keep} to accept that");
             errors.push(&Path::root("spec").key("keep"), format!("is not set, so {effect}: {advice}"));
             return Err(AdmissionError::Invalid(errors));
         }
@@ -80,16 +81,17 @@ fn duration_text(seconds: u32) -> String {
 
 /// Returns a warning if the new rule no longer names some datasets, or has replaced or removed its selector.
 fn deselection(rule: &CopyRule, old: &CopyRuleSpec) -> Option<String> {
-    let new = &rule.spec.datasets;
-    let mut dropped: Vec<String> =
-        old.datasets.names.iter().filter(|name| !new.names.contains(name)).cloned().collect();
-    if old.datasets.selector != new.selector {
-        dropped.extend(old.datasets.selector.iter().map(|selector| format!("the labels {selector}")));
+    let new_selection = &rule.spec.datasets;
+    let mut dropped_datasets: Vec<String> =
+        old.datasets.names.iter().filter(|name| !new_selection.names.contains(name)).cloned().collect();
+    if old.datasets.selector != new_selection.selector {
+        dropped_datasets.extend(old.datasets.selector.iter().map(|selector| format!("the labels {selector}")));
     }
-    let first = dropped.first()?;
-    let more = if dropped.len() > 1 { format!(" and {} more", dropped.len() - 1) } else { String::new() };
+    let first_dropped = dropped_datasets.first()?;
+    let more =
+        if dropped_datasets.len() > 1 { format!(" and {} more", dropped_datasets.len() - 1) } else { String::new() };
     Some(format!(
-        "rule {} no longer names {first}{more}; it updates only the copies of the datasets that it selects now",
+        "rule {} no longer names {first_dropped}{more}; it updates only the copies of the datasets that it selects now",
         rule.metadata.name
     ))
 }
@@ -106,14 +108,14 @@ async fn shortened(
     // A restore point is kept for the longest `keep` among its dataset's rules. Group the points by those other rules,
     // which may still keep them.
     let mut groups = BTreeMap::<Vec<String>, Shortened>::new();
-    let mut add = |dataset: Dataset| {
+    let mut count_points = |dataset: Dataset| {
         let status = dataset.status.unwrap_or_default();
         let rules = status.protection.iter().flat_map(|protection| &protection.rules).map(|state| &state.rule);
-        let others: Vec<String> =
+        let other_rules: Vec<String> =
             rules.filter(|other| !other.is_empty() && **other != rule.metadata.name).cloned().collect();
         let points = status.restore_points().filter_map(|version| version.restore_point);
         for point in points.filter(|point| point.superseded_time.is_some() && point.keep_seconds > keep_seconds) {
-            let group = groups.entry(others.clone()).or_default();
+            let group = groups.entry(other_rules.clone()).or_default();
             group.points += 1;
             group.keep_seconds = group.keep_seconds.max(point.keep_seconds);
         }
@@ -121,27 +123,27 @@ async fn shortened(
     // A namespace may have a million datasets, so list them only if the rule's `keep` becomes shorter.
     if rule.spec.datasets.selector.is_some() && old.is_some_and(|old| old.keep_seconds() > keep_seconds) {
         visit_all(&*objects.store, &Dataset::INFO.namespace_prefix(namespace), Consistency::Stale, |page| {
-            let all = page.iter().filter_map(|kv| Some(objects.decode::<Dataset>(kv).ok()?.object));
-            all.filter(|dataset| rule.spec.datasets.includes(&dataset.metadata)).for_each(&mut add);
+            let datasets = page.iter().filter_map(|kv| Some(objects.decode::<Dataset>(kv).ok()?.object));
+            datasets.filter(|dataset| rule.spec.datasets.includes(&dataset.metadata)).for_each(&mut count_points);
         })
         .await?;
     } else {
         for name in &rule.spec.datasets.names {
-            if let Some(found) = objects.get::<Dataset>(namespace, name, Consistency::Stale).await? {
-                add(found.object);
+            if let Some(stored_dataset) = objects.get::<Dataset>(namespace, name, Consistency::Stale).await? {
+                count_points(stored_dataset.object);
             }
         }
     }
 
     // Sum up the groups that no other rule keeps for at least as long as before.
     let mut total = Shortened::default();
-    for (others, group) in groups {
-        let mut is_kept = false;
-        for name in others {
+    for (other_rules, group) in groups {
+        let mut is_kept_by_other_rule = false;
+        for name in other_rules {
             let other = objects.get::<CopyRule>(namespace, &name, Consistency::Stale).await?;
-            is_kept |= other.is_some_and(|other| other.object.spec.keep_seconds() >= group.keep_seconds);
+            is_kept_by_other_rule |= other.is_some_and(|other| other.object.spec.keep_seconds() >= group.keep_seconds);
         }
-        if !is_kept {
+        if !is_kept_by_other_rule {
             total.points += group.points;
             total.keep_seconds = total.keep_seconds.max(group.keep_seconds);
         }

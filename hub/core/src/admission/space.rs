@@ -30,11 +30,8 @@ pub fn check(space: &Space, object: &Value, old: Option<&Value>, origin: Origin<
     let is_harmless =
         |old| bytes < old_bytes || stored::same(object, old) || (growth <= STOP_BYTES && winds_down(object, old));
     let is_administrator = matches!(origin, Origin::Request { is_administrator: true, .. });
-    if old.is_some_and(is_harmless) || (is_administrator && space.admits_repair(bytes, growth)) {
-        Ok(())
-    } else {
-        Err(refusal)
-    }
+    let is_repair = || is_administrator && space.admits_repair(bytes, growth);
+    if old.is_some_and(is_harmless) || is_repair() { Ok(()) } else { Err(refusal) }
 }
 
 /// Whether the write stops an operation or removes a finalizer.

@@ -64,12 +64,13 @@ impl Call {
     /// snapshot.
     pub fn audit_entry(&self, response: &Response<Body>, now: Timestamp) -> Option<Entry> {
         let code = if self.is_grpc { grpc_code(response)? } else { u32::from(response.status().as_u16()) };
-        let refused = matches!(code, 401 | 403);
-        let failed = self.changes && code >= 400;
+        let is_denied = matches!(code, 401 | 403);
+        let is_failed_write = self.changes && code >= 400;
         let is_secret_read =
             code < 400 && !self.changes && self.act.api_group.is_empty() && self.act.resource == Secret::INFO.plural;
         let is_snapshot_download = self.act.resource == "hubs" && self.act.name == "snapshot";
-        (refused || failed || is_secret_read || is_snapshot_download).then(|| self.origin.entry(&self.act, code, now))
+        (is_denied || is_failed_write || is_secret_read || is_snapshot_download)
+            .then(|| self.origin.entry(&self.act, code, now))
     }
 }
 
@@ -119,19 +120,19 @@ fn audit_action(method: &Method, uri: &Uri) -> AuditAction {
         ["namespaces", namespace, rest @ ..] if !rest.is_empty() && *rest != ["status"] => (*namespace, rest),
         rest => ("", rest),
     };
-    let (resource, name, part) = match rest {
+    let (resource, name, subresource) = match rest {
         [resource] => (*resource, "", ""),
         [resource, name] => (*resource, *name, ""),
-        [resource, name, part, ..] => (*resource, *name, *part),
+        [resource, name, subresource, ..] => (*resource, *name, *subresource),
         [] => ("", "", ""),
     };
     // These are the spellings that the API accepts for a boolean parameter that is true.
-    let is_watch =
+    let is_watch_parameter =
         |pair: &str| matches!(pair.strip_prefix("watch"), Some("" | "=" | "=true" | "=True" | "=TRUE" | "=t" | "=1"));
-    let watches = uri.query().is_some_and(|query| query.split('&').any(is_watch));
+    let asks_to_watch = uri.query().is_some_and(|query| query.split('&').any(is_watch_parameter));
     let verb = match (method.as_str(), name.is_empty()) {
         ("POST", _) if resource == "query" => "query",
-        ("GET" | "HEAD", true) if watches => "watch",
+        ("GET" | "HEAD", true) if asks_to_watch => "watch",
         ("GET" | "HEAD", true) => "list",
         ("GET" | "HEAD", false) => "get",
         ("POST", _) => "create",
@@ -144,7 +145,11 @@ fn audit_action(method: &Method, uri: &Uri) -> AuditAction {
     AuditAction {
         verb: verb.to_owned(),
         api_group: printable(api_group),
-        resource: printable(&if part.is_empty() { resource.to_owned() } else { format!("{resource}/{part}") }),
+        resource: printable(&if subresource.is_empty() {
+            resource.to_owned()
+        } else {
+            format!("{resource}/{subresource}")
+        }),
         namespace: printable(namespace),
         name: printable(name),
     }

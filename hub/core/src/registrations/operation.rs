@@ -44,38 +44,39 @@ impl Registrar<'_> {
     ///
     /// After each write the loop reads again, and it ends once the record has the digest of this registration.
     async fn create_or_update<O: HubOperation>(&self, registration: &OperationRegistration) -> Result<Value, ApiError> {
-        let desired = || -> Result<O, ApiError> {
+        let desired_operation = || -> Result<O, ApiError> {
             registration.object(self.cluster).map_err(|error| ApiError::BadRequest(error.to_string()))
         };
         let key = key(self.cluster, &registration.namespace, &registration.name);
-        let offered = registration.digest();
+        let digest = registration.digest();
         for _ in 0..MAX_ATTEMPTS {
             // Create the operation if the cluster has not registered it yet.
             let record = self.objects.store.get(&key, Consistency::Linearizable).await?;
-            let recorded = record.and_then(|record| {
+            let parsed_record = record.and_then(|record| {
                 let registered: RegisteredOperation = serde_json::from_slice(&record.value).ok()?;
                 Some((registered, record.mod_revision))
             });
-            let Some((registered, record_revision)) = recorded else {
-                self.create_operation(&key, desired()?, &offered).await?;
+            let Some((registered, record_revision)) = parsed_record else {
+                self.create_operation(&key, desired_operation()?, &digest).await?;
                 continue;
             };
-            let Some(Stored { object: existing, revision }) =
+            let Some(Stored { object: stored_operation, revision }) =
                 self.read_registered::<O>(&registration.namespace, &registered.record).await?
             else {
                 return Ok(deleted());
             };
-            if registered.offered == offered {
-                return status_of(&existing);
+            if registered.offered == digest {
+                return status_of(&stored_operation);
             }
 
             // The registration has changed: store the new spec and the new digest together.
-            let (next, admitted) = self.admit(&with_spec_of(&existing, &desired()?)?, Some(&existing)).await?;
-            let mut txn = Txn::replace(next.key(), revision, self.objects.encode(&next)?);
+            let (updated_operation, admitted) =
+                self.admit(&with_spec_of(&stored_operation, &desired_operation()?)?, Some(&stored_operation)).await?;
+            let mut txn = Txn::replace(updated_operation.key(), revision, self.objects.encode(&updated_operation)?);
             txn.compares.push(Compare::UnchangedSince { key: key.clone(), revision: record_revision });
             txn.compares.extend(admitted.compares);
             txn.ops.extend(admitted.ops);
-            let registered = RegisteredOperation { offered: offered.clone(), ..registered };
+            let registered = RegisteredOperation { offered: digest.clone(), ..registered };
             txn.ops.push(Op::Put { key: key.clone(), value: serde_json::to_vec(&registered).map_err(no_json)? });
             self.objects.store.txn(txn).await?;
         }

@@ -37,14 +37,16 @@ pub(super) async fn resolve(
     consistency: Consistency,
 ) -> Result<Option<(ObjectMeta, Revision)>, ObjectError> {
     for _ in 0..=MAX_RENAMES {
-        let found = objects.get::<Dataset>(&dataset.namespace, &dataset.name, consistency).await?;
-        let found = found.map(|stored| (stored.object.metadata, stored.revision));
-        if let Some(found) = found.filter(|(meta, _)| meta.uid == dataset.uid) {
-            return Ok(Some(found));
+        let stored_dataset = objects.get::<Dataset>(&dataset.namespace, &dataset.name, consistency).await?;
+        if let Some(stored) = stored_dataset.filter(|stored| stored.object.metadata.uid == dataset.uid) {
+            return Ok(Some((stored.object.metadata, stored.revision)));
         }
-        let next = successor(objects, &dataset.uid).await;
-        let Some(next) = next.map_err(|source| ObjectError::Store { key: PREFIX.to_owned(), source })? else { break };
-        dataset = next;
+        let renamed_key = successor(objects, &dataset.uid).await;
+        let Some(renamed_key) = renamed_key.map_err(|source| ObjectError::Store { key: PREFIX.to_owned(), source })?
+        else {
+            break;
+        };
+        dataset = renamed_key;
     }
     Ok(None)
 }

@@ -46,12 +46,12 @@ impl Repairs {
         let names = hashes.iter().map(|hash| Bytes::copy_from_slice(hash.as_bytes())).collect();
         let ask = v1::Ask { id: 0, question: Some(v1::ask::Question::FindBlocks(v1::BlockNames { hashes: names })) };
         let mut clusters = agents.clusters();
-        let last = self.last_cluster.locked().clone();
-        clusters.sort_by_key(|cluster| *cluster != last);
+        let last_helpful_cluster = self.last_cluster.locked().clone();
+        clusters.sort_by_key(|cluster| *cluster != last_helpful_cluster);
         let ask = &ask;
-        let call = |cluster: String| async move { (agents.ask(&cluster, ask.clone()).await, cluster) };
-        let mut replies = futures::stream::iter(clusters).map(call).buffer_unordered(CONCURRENT_AGENTS);
-        let first = async {
+        let ask_cluster = |cluster: String| async move { (agents.ask(&cluster, ask.clone()).await, cluster) };
+        let mut replies = futures::stream::iter(clusters).map(ask_cluster).buffer_unordered(CONCURRENT_AGENTS);
+        let first_useful_reply = async {
             while let Some((reply, cluster)) = replies.next().await {
                 let blocks = reply.ok().and_then(|reply| v1::Block::decode(reply.data).ok()).unwrap_or_default().more;
                 if blocks.first().map(|block| BlockHash::of(block)).as_ref() == hashes.first() {
@@ -61,6 +61,6 @@ impl Repairs {
             }
             Vec::new()
         };
-        timeout(ASK_TIMEOUT, first).await.unwrap_or_default()
+        timeout(ASK_TIMEOUT, first_useful_reply).await.unwrap_or_default()
     }
 }

@@ -147,13 +147,13 @@ async fn follow(
     let mut watch = objects.store.watch(prefix, objects.store.revision()).await?;
     loop {
         for event in watch.next().await? {
-            let roots = event.value.as_ref().map(|kv| roots_in(&kv.value)).unwrap_or_default();
-            let before = event.previous.as_ref().map(|kv| roots_in(&kv.value)).unwrap_or_default();
-            dropped.note(&before, &roots, clock::for_records());
+            let new_roots = event.value.as_ref().map(|kv| roots_in(&kv.value)).unwrap_or_default();
+            let old_roots = event.previous.as_ref().map(|kv| roots_in(&kv.value)).unwrap_or_default();
+            dropped.note(&old_roots, &new_roots, clock::for_records());
             let Some(blocks) = replica else { continue };
             let key = event.value.as_ref().and_then(|kv| kv.key.strip_prefix(prefix));
             let namespace = key.and_then(|key| key.split_once('/')).map_or("", |(namespace, _)| namespace);
-            for root in roots.into_iter().filter(|root| !before.contains(root)) {
+            for root in new_roots.into_iter().filter(|root| !old_roots.contains(root)) {
                 if !blocks.complete(root.block(), namespace).await? {
                     tracing::debug!(%root, "no hub has all blocks of this version");
                 }
@@ -204,13 +204,13 @@ async fn keep_sweeping(blocks: &Blocks, objects: &Objects, dropped: &Dropped) {
         // The files stay readable, and each sweep tries again.
         Err(error) => tracing::warn!(error = &error as &dyn std::error::Error, "cannot move manifest blocks"),
     }
-    let mut due = Instant::now() + FIRST_SWEEP_DELAY;
+    let mut next_sweep_at = Instant::now() + FIRST_SWEEP_DELAY;
     loop {
         tokio::time::sleep(MIN_PAUSE).await;
         let started = Instant::now();
 
         // Sweep before it is due only if space is low or many dropped versions can be deleted.
-        let can_wait = started < due && !objects.store.space().is_low();
+        let can_wait = started < next_sweep_at && !objects.store.space().is_low();
         if can_wait && dropped.expired(clock::for_deletions()) < WORTH_A_SWEEP {
             continue;
         }
@@ -218,28 +218,29 @@ async fn keep_sweeping(blocks: &Blocks, objects: &Objects, dropped: &Dropped) {
             Ok(removed) => tracing::debug!(removed, "removed the blocks that no version references any more"),
             Err(error) => tracing::warn!(error = &error as &dyn std::error::Error, "failed to look for unused blocks"),
         }
-        due = Instant::now() + POLL_INTERVAL;
+        next_sweep_at = Instant::now() + POLL_INTERVAL;
 
         // Pause in proportion to the sweep's duration, but for at most ten minutes while space is low.
-        let longest = if objects.store.space().is_low() { DROPPED_GRACE_PERIOD } else { POLL_INTERVAL };
-        tokio::time::sleep((started.elapsed() * PAUSE_FACTOR).min(longest)).await;
+        let max_pause = if objects.store.space().is_low() { DROPPED_GRACE_PERIOD } else { POLL_INTERVAL };
+        tokio::time::sleep((started.elapsed() * PAUSE_FACTOR).min(max_pause)).await;
     }
 }
 
 /// Fetches the missing blocks of all versions and deletes unneeded blocks. Returns the number deleted.
 async fn collect_blocks(blocks: &Blocks, objects: &Objects, dropped: &Dropped) -> Result<usize, MaintenanceError> {
-    let mut stored = HashSet::new();
+    let mut stored_roots = HashSet::new();
     let now = clock::for_deletions();
     // All pages are read at one revision, so a root that moves to an earlier page is not missed.
     visit_all(&*objects.store, "", Consistency::Linearizable, |page| {
-        stored.extend(page.iter().flat_map(|kv| roots_in(&kv.value)).map(|root| root.block()));
+        stored_roots.extend(page.iter().flat_map(|kv| roots_in(&kv.value)).map(|root| root.block()));
     })
     .await?;
     let grace_period = if objects.store.space().is_low() { SHORT_GRACE_PERIOD } else { GRACE_PERIOD };
-    let roots = Roots { stored: stored.into_iter().collect(), dropped: dropped.roots().clone(), now, grace_period };
-    let removed = blocks.sweep(roots).await?;
+    let roots =
+        Roots { stored: stored_roots.into_iter().collect(), dropped: dropped.roots().clone(), now, grace_period };
+    let removed_count = blocks.sweep(roots).await?;
     dropped.forget_expired(now);
-    Ok(removed)
+    Ok(removed_count)
 }
 
 #[cfg(test)]

@@ -19,15 +19,15 @@ pub(super) fn has_unowned(local: &Local) -> io::Result<bool> {
 /// Assigns each block without an owner to the first namespace whose roots lead to it.
 pub(super) fn adopt(local: &Local, roots: RootsByNamespace) -> io::Result<()> {
     let damage_count = local.database.damage_count();
-    let mut seen = HashSet::new();
+    let mut seen_blocks = HashSet::new();
     for (namespace, roots) in roots {
-        let mut reached = Vec::new();
+        let mut namespace_blocks = Vec::new();
         walk(local, roots, |hash| {
-            let is_new = seen.insert(hash);
-            reached.extend(is_new.then_some(hash));
+            let is_new = seen_blocks.insert(hash);
+            namespace_blocks.extend(is_new.then_some(hash));
             is_new
         })?;
-        local.database.adopt(&reached, &namespace)?;
+        local.database.adopt(&namespace_blocks, &namespace)?;
     }
     // Reset the count of unowned blocks, unless the database was found damaged meanwhile. Salvaging it drops the
     // owners, so the blocks must then be assigned again.

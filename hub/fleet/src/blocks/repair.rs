@@ -44,15 +44,15 @@ async fn keep_repairing(blocks: &Blocks, objects: &Objects) {
         }
         let started = Instant::now();
         match repair(blocks, objects).await {
-            Ok(lost) => {
-                if !lost.is_empty() && lost != *blocks.repairs.lost() {
+            Ok(affected_datasets) => {
+                if !affected_datasets.is_empty() && affected_datasets != *blocks.repairs.lost() {
                     tracing::warn!(
-                        datasets = lost.join(", "),
+                        datasets = affected_datasets.join(", "),
                         "manifest blocks are lost, and no connected agent has them"
                     );
                 }
-                is_due = !lost.is_empty();
-                *blocks.repairs.lost() = lost;
+                is_due = !affected_datasets.is_empty();
+                *blocks.repairs.lost() = affected_datasets;
             }
             Err(error) => {
                 tracing::debug!(error = &error as &dyn std::error::Error, "failed to look for lost manifest blocks");
@@ -86,22 +86,22 @@ async fn has_first_roots(blocks: &Blocks, objects: &Objects) -> Result<bool, Mai
 
 /// Fetches the missing blocks of all datasets' versions, and returns the datasets that still lack some.
 async fn repair(blocks: &Blocks, objects: &Objects) -> Result<Vec<String>, MaintenanceError> {
-    let mut lost = Vec::new();
-    let mut after = None;
+    let mut affected_datasets = Vec::new();
+    let mut last_key = None;
     loop {
-        let datasets = page(objects, after).await?;
-        let Some(last) = datasets.last() else { return Ok(lost) };
-        after = Some(last.key.clone());
+        let datasets = page(objects, last_key).await?;
+        let Some(last_dataset) = datasets.last() else { return Ok(affected_datasets) };
+        last_key = Some(last_dataset.key.clone());
         for dataset in datasets {
             let name = dataset.key.trim_start_matches(&Dataset::INFO.prefix()).to_owned();
             let namespace = name.split_once('/').map_or("", |(namespace, _)| namespace);
-            let incomplete = keep_incomplete(blocks, needed_roots(&dataset).into_iter().collect()).await?;
-            if incomplete.is_empty() {
+            let incomplete_roots = keep_incomplete(blocks, needed_roots(&dataset).into_iter().collect()).await?;
+            if incomplete_roots.is_empty() {
                 continue;
             }
-            blocks.fetch_missing(incomplete.clone(), namespace, Ask::HubsAndAgents).await?;
-            if lost.len() < MOST_NAMED && !keep_incomplete(blocks, incomplete).await?.is_empty() {
-                lost.push(name);
+            blocks.fetch_missing(incomplete_roots.clone(), namespace, Ask::HubsAndAgents).await?;
+            if affected_datasets.len() < MOST_NAMED && !keep_incomplete(blocks, incomplete_roots).await?.is_empty() {
+                affected_datasets.push(name);
             }
         }
     }

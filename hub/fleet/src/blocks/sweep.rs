@@ -52,20 +52,20 @@ pub(super) fn sweep(local: &Local, roots: Roots) -> io::Result<usize> {
 
 /// Splits the stored blocks into those that are needed, and those that can be deleted.
 fn find_unused(local: &Local, roots: Roots) -> io::Result<(HashSet<BlockHash>, Vec<BlockHash>)> {
-    let Roots { mut stored, dropped, now, grace_period } = roots;
-    let (mut expired, recent): (Vec<_>, Vec<_>) =
+    let Roots { stored: mut live_roots, dropped, now, grace_period } = roots;
+    let (mut expired_roots, recent_roots): (Vec<_>, Vec<_>) =
         dropped.into_iter().partition(|(_, time)| is_older(*time, DROPPED_GRACE_PERIOD, now));
     // Everything below a stored or recently dropped root is needed.
-    let mut needed = HashSet::new();
-    stored.extend(recent.into_iter().map(|(root, _)| root));
-    walk(local, stored, |hash| needed.insert(hash))?;
+    let mut needed_blocks = HashSet::new();
+    live_roots.extend(recent_roots.into_iter().map(|(root, _)| root));
+    walk(local, live_roots, |hash| needed_blocks.insert(hash))?;
 
     // For the other blocks of dropped versions, find the latest time at which they were dropped.
     let mut dropped_at = HashMap::new();
-    expired.sort_unstable_by_key(|(_, time)| std::cmp::Reverse(*time));
-    for (root, time) in expired {
+    expired_roots.sort_unstable_by_key(|(_, time)| std::cmp::Reverse(*time));
+    for (root, time) in expired_roots {
         walk(local, vec![root], |hash| {
-            let is_new = !needed.contains(&hash) && !dropped_at.contains_key(&hash);
+            let is_new = !needed_blocks.contains(&hash) && !dropped_at.contains_key(&hash);
             if is_new {
                 dropped_at.insert(hash, time);
             }
@@ -75,17 +75,21 @@ fn find_unused(local: &Local, roots: Roots) -> io::Result<(HashSet<BlockHash>, V
 
     // A remaining block is unused if nothing has used it since its version was dropped, or during the grace period. Any
     // other may belong to a version that an agent has yet to report, so its whole subtree stays.
-    let mut unused = Vec::new();
-    let mut unreported = Vec::new();
-    local.database.for_each(|hash, touched| {
-        if !needed.contains(&hash) {
-            let is_dropped = dropped_at.get(&hash).is_some_and(|time| touched <= *time);
-            if is_dropped || is_older(touched, grace_period, now) { unused.push(hash) } else { unreported.push(hash) }
+    let mut unused_blocks = Vec::new();
+    let mut unreported_blocks = Vec::new();
+    local.database.for_each(|hash, last_used| {
+        if !needed_blocks.contains(&hash) {
+            let is_dropped = dropped_at.get(&hash).is_some_and(|time| last_used <= *time);
+            if is_dropped || is_older(last_used, grace_period, now) {
+                unused_blocks.push(hash);
+            } else {
+                unreported_blocks.push(hash);
+            }
         }
     })?;
-    walk(local, unreported, |hash| needed.insert(hash))?;
-    unused.retain(|hash| !needed.contains(hash));
-    Ok((needed, unused))
+    walk(local, unreported_blocks, |hash| needed_blocks.insert(hash))?;
+    unused_blocks.retain(|hash| !needed_blocks.contains(hash));
+    Ok((needed_blocks, unused_blocks))
 }
 
 /// Deletes the `unused` blocks in batches. A block is spared if it, or a block above it, is touched before its batch is

@@ -93,32 +93,34 @@ impl Issuer {
         address: Option<&str>,
         origin: &Origin,
     ) -> Result<String, IssueError> {
-        let name = || identity.path();
+        let identity_path = || identity.path();
         let now = self.clock.now();
         // Date the certificate after every revocation that covers the identity.
         let mut issued_at = now;
         for key in revocations::keys_covering(identity) {
             let stored = self.objects.store.get(&key, Consistency::Linearizable).await;
-            let revoked = stored.map_err(|source| IssueError::Store { identity: name(), source })?;
-            let revoked = revoked.map(|kv| Revocation::read(&kv.key, &kv.value)).transpose();
-            let revoked = revoked.map_err(|source| IssueError::Revocation { identity: name(), source })?;
-            issued_at = issue_time_after(issued_at, revoked.map(|r| r.before));
+            let stored = stored.map_err(|source| IssueError::Store { identity: identity_path(), source })?;
+            let revocation = stored.map(|kv| Revocation::read(&kv.key, &kv.value)).transpose();
+            let revocation =
+                revocation.map_err(|source| IssueError::Revocation { identity: identity_path(), source })?;
+            issued_at = issue_time_after(issued_at, revocation.map(|revocation| revocation.before));
         }
 
         // Sign the certificate. For a user, cluster or node, also record in the store when it was issued.
         let names = address.map(server_names).unwrap_or_default();
         let leaf = self.keys.trust().issuing.issue_dated(csr, identity, &names, now, issued_at, self.lifetime);
-        let leaf = leaf.map_err(|source| IssueError::Issue { identity: name(), source })?;
+        let leaf = leaf.map_err(|source| IssueError::Issue { identity: identity_path(), source })?;
         if matches!(identity, Identity::User { .. } | Identity::Cluster { .. } | Identity::Node { .. }) {
-            let recorded = revocations::record_issue(&*self.objects.store, identity, issued_at).await;
-            recorded.map_err(|source| IssueError::Store { identity: name(), source })?;
+            let write_result = revocations::record_issue(&*self.objects.store, identity, issued_at).await;
+            write_result.map_err(|source| IssueError::Store { identity: identity_path(), source })?;
         }
         // Write the audit entry before returning, so that no certificate is delivered unaudited. An audited certificate
         // that is never delivered is harmless.
-        let mut entry = origin.entry(&AuditAction::of_fleet("issue", "certificates", &name()), 201, self.clock.now());
+        let mut entry =
+            origin.entry(&AuditAction::of_fleet("issue", "certificates", &identity_path()), 201, self.clock.now());
         entry.add(&format!("serial {}, until {}", leaf.serial, leaf.not_after));
-        let recorded = self.objects.store.txn(Txn { audit: vec![entry], ..Txn::default() }).await;
-        recorded.map_err(|source| IssueError::Store { identity: name(), source })?;
+        let write_result = self.objects.store.txn(Txn { audit: vec![entry], ..Txn::default() }).await;
+        write_result.map_err(|source| IssueError::Store { identity: identity_path(), source })?;
         Ok(leaf.cert_pem)
     }
 
@@ -139,9 +141,9 @@ impl Issuer {
         let certificate = self.issue(csr, &leaf.identity, None, &Origin::of(request.extensions())).await?;
         // Check the old certificate only after issuing. The new certificate is dated after every revocation so far, so
         // a revocation between an earlier check and the issue would not cover it.
-        let denied = revocations::for_certificate(&*self.objects.store, leaf).await;
-        let denied = denied.map_err(|source| IssueError::Store { identity: leaf.identity.path(), source })?;
-        denied.check(leaf).map_err(|revoked| Status::permission_denied(revoked.to_string()))?;
+        let deny_list = revocations::for_certificate(&*self.objects.store, leaf).await;
+        let deny_list = deny_list.map_err(|source| IssueError::Store { identity: leaf.identity.path(), source })?;
+        deny_list.check(leaf).map_err(|revoked| Status::permission_denied(revoked.to_string()))?;
         Ok(certificate)
     }
 

@@ -164,19 +164,19 @@ impl Joins {
         origin: &Origin,
     ) -> Result<Step, Status> {
         let address = request.hub_address.as_str();
-        let found = self.objects.get::<kinds::JoinToken>("", token.id(), Consistency::Linearizable).await;
-        let stored = found.map_err(unavailable)?;
+        let lookup = self.objects.get::<kinds::JoinToken>("", token.id(), Consistency::Linearizable).await;
+        let stored_token = lookup.map_err(unavailable)?;
         let now = self.issuer.clock.now();
         // Treat an unknown token like a wrong secret, with the same timing and response.
-        let record = stored.as_ref().map_or_else(unknown, |stored| record(&stored.object));
+        let record = stored_token.as_ref().map_or_else(unknown, |stored_token| record(&stored_token.object));
         // A request that names neither a cluster nor a hub joins the token's own cluster.
         let purpose = requested_purpose.cloned().unwrap_or_else(|| default_purpose(&record));
-        let judged = verdict(&record, token, &csr.key_hash(), &purpose, now).map_err(refused)?;
-        let Some(stored) = stored else { return Err(refused(Refusal::WrongSecret)) };
-        let consumption = Consumption { token: stored, csr, now, origin };
+        let token_verdict = verdict(&record, token, &csr.key_hash(), &purpose, now).map_err(refused)?;
+        let Some(stored_token) = stored_token else { return Err(refused(Refusal::WrongSecret)) };
+        let consumption = Consumption { token: stored_token, csr, now, origin };
         // `Consume` means that the token is unused, and `Reissue` that the same key repeats its join. A request with a
         // node name joins as a node of the cluster.
-        match (judged, &purpose) {
+        match (token_verdict, &purpose) {
             (Verdict::Consume, Purpose::Cluster(name)) if request.node.is_empty() => {
                 let writes = self.cluster_writes(name, now).await?;
                 self.consume(consumption, Admitted::Cluster { name: name.clone() }, writes).await
@@ -203,10 +203,10 @@ impl Joins {
         let mut entry = origin.entry(&audit_action(&token.object.metadata.name), 200, now);
         entry.add(&admitted.identity().path());
         writes.audit.push(entry);
-        let mut used = token.object;
-        used.status = Some(JoinTokenStatus { used_by: csr.key_hash(), used_at: Some(now), clusters: None });
-        let key = used.key();
-        let value = self.objects.encode(&used).map_err(unavailable)?;
+        let mut used_token = token.object;
+        used_token.status = Some(JoinTokenStatus { used_by: csr.key_hash(), used_at: Some(now), clusters: None });
+        let key = used_token.key();
+        let value = self.objects.encode(&used_token).map_err(unavailable)?;
         writes.compares.push(Compare::UnchangedSince { key: key.clone(), revision: token.revision });
         writes.ops.push(Op::Put { key, value });
         match self.objects.txn(writes).await {
@@ -223,7 +223,7 @@ impl Joins {
     /// and discards any pending registration. Fails while the cluster is being removed.
     async fn cluster_writes(&self, name: &str, now: Timestamp) -> Result<Txn, Status> {
         let stored = self.objects.get::<Cluster>("", name, Consistency::Linearizable).await.map_err(unavailable)?;
-        let (mut cluster, read_at) = match stored {
+        let (mut cluster, read_revision) = match stored {
             Some(Stored { object, .. }) if object.metadata.deletion_timestamp.is_some() => {
                 return Err(Status::failed_precondition(format!(
                     "cluster \"{name}\" is being removed: wait until it is gone, then join again"
@@ -231,19 +231,19 @@ impl Joins {
             }
             Some(Stored { object, revision }) => (object, Some(revision)),
             None => {
-                let mut fresh = Cluster::new("", name, ClusterSpec::default());
-                fresh.metadata.uid = fresh_uid();
-                fresh.metadata.creation_timestamp = Some(now);
-                fresh.metadata.generation = 1;
-                (fresh, None)
+                let mut new_cluster = Cluster::new("", name, ClusterSpec::default());
+                new_cluster.metadata.uid = fresh_uid();
+                new_cluster.metadata.creation_timestamp = Some(now);
+                new_cluster.metadata.generation = 1;
+                (new_cluster, None)
             }
         };
         let key = cluster.key();
-        let compare = match read_at {
+        let compare = match read_revision {
             Some(revision) => Compare::UnchangedSince { key: key.clone(), revision },
             None => Compare::Absent { key: key.clone() },
         };
-        if !cluster.metadata.finalizers.iter().any(|f| f == CLUSTER_FINALIZER) {
+        if !cluster.metadata.finalizers.iter().any(|finalizer| finalizer == CLUSTER_FINALIZER) {
             cluster.metadata.finalizers.push(CLUSTER_FINALIZER.to_owned());
         }
         let status = cluster.status.get_or_insert_default();
@@ -253,7 +253,8 @@ impl Joins {
         // The token's holder takes precedence over an agent that has applied for this cluster name.
         status.applicant = None;
         cluster.metadata.annotations.remove(REQUESTED_BY);
-        if cluster.spec.approval.take_if(|approval| *approval == Approval::Pending).is_some() {
+        if cluster.spec.approval == Some(Approval::Pending) {
+            cluster.spec.approval = None;
             cluster.metadata.generation += 1;
         }
         let value = self.objects.encode(&cluster).map_err(unavailable)?;
@@ -277,8 +278,9 @@ impl Joins {
 
     /// The next hub id and the writes that allocate it.
     async fn hub_writes(&self, token: &str, address: &str) -> Result<(u64, Txn), Status> {
-        let found = self.objects.store.get(NEXT_HUB_KEY, Consistency::Linearizable).await.map_err(unavailable)?;
-        let counter = found.ok_or_else(|| Status::unavailable("this fleet is not set up yet: try again"))?;
+        let stored_counter =
+            self.objects.store.get(NEXT_HUB_KEY, Consistency::Linearizable).await.map_err(unavailable)?;
+        let counter = stored_counter.ok_or_else(|| Status::unavailable("this fleet is not set up yet: try again"))?;
         let id: u64 = std::str::from_utf8(&counter.value)
             .ok()
             .and_then(|text| text.parse().ok())
@@ -371,16 +373,16 @@ impl JoinService for Joins {
             return Err(status);
         }
         let request = request.into_inner();
-        let rejected = |status: &Status| {
+        let record_rejection = |status: &Status| {
             let token = request.token.parse::<JoinToken>().ok();
             self.audit_rejection(&origin, token.as_ref().map_or("", JoinToken::id), status);
             tracing::info!(address = %peer.address, code = ?status.code(), why = status.message(), "join refused");
         };
         // Try a reusable credential first. If the request has none, redeem its token as a single-use token.
-        let response = match Box::pin(self.register(&request, &origin, &peer)).await.inspect_err(rejected)? {
+        let response = match Box::pin(self.register(&request, &origin, &peer)).await.inspect_err(record_rejection)? {
             Some(response) => response,
             None => {
-                let (csr, admitted) = self.admit(&request, &origin).await.inspect_err(rejected)?;
+                let (csr, admitted) = self.admit(&request, &origin).await.inspect_err(record_rejection)?;
                 self.welcome(&csr, admitted, &origin).await?
             }
         };

@@ -32,13 +32,13 @@ impl NodeCalls {
         let Some(Identity::Node { cluster, .. }) = peer.map(|verified| &verified.identity) else {
             return Err(Status::permission_denied("only a node of a cluster may call this method"));
         };
-        let found = self.objects.get::<Cluster>("", cluster, Consistency::Linearizable).await;
-        let found = found.map_err(|error| {
+        let stored_cluster = self.objects.get::<Cluster>("", cluster, Consistency::Linearizable).await;
+        let stored_cluster = stored_cluster.map_err(|error| {
             tracing::warn!(error = &error as &dyn std::error::Error, "failed to handle a call from a node");
             Status::unavailable("the store did not answer: try again")
         })?;
-        let removed = || Status::permission_denied(format!("cluster \"{cluster}\" was removed: join again"));
-        Ok(found.ok_or_else(removed)?.object)
+        let removed_error = || Status::permission_denied(format!("cluster \"{cluster}\" was removed: join again"));
+        Ok(stored_cluster.ok_or_else(removed_error)?.object)
     }
 }
 

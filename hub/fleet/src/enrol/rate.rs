@@ -29,18 +29,18 @@ impl JoinRate {
         // When the table is full, forget the buckets that have refilled. If it is still full, new addresses share the
         // bucket of 0.0.0.0.
         if full_at.len() >= MAX_ADDRESSES {
-            full_at.retain(|_, at| *at > now);
+            full_at.retain(|_, bucket_full_at| *bucket_full_at > now);
         }
-        let shared = full_at.len() >= MAX_ADDRESSES && !full_at.contains_key(&address);
-        let address = if shared { IpAddr::from([0, 0, 0, 0]) } else { address };
+        let uses_shared_bucket = full_at.len() >= MAX_ADDRESSES && !full_at.contains_key(&address);
+        let address = if uses_shared_bucket { IpAddr::from([0, 0, 0, 0]) } else { address };
         // Each attempt postpones by `INTERVAL` the time at which the bucket is full again. The attempt is refused if
         // that time would be more than `BURST` intervals ahead.
-        let at = full_at.get(&address).copied().unwrap_or(now).max(now) + INTERVAL;
-        let excess = (at - now).saturating_sub(INTERVAL * BURST);
+        let bucket_full_at = full_at.get(&address).copied().unwrap_or(now).max(now) + INTERVAL;
+        let excess = (bucket_full_at - now).saturating_sub(INTERVAL * BURST);
         if excess > Duration::ZERO {
             return Err(excess);
         }
-        full_at.insert(address, at);
+        full_at.insert(address, bucket_full_at);
         Ok(())
     }
 

@@ -58,17 +58,17 @@ impl Credential {
         key_hash: String,
         now: Timestamp,
     ) -> Result<Self, Status> {
-        let all = objects.list::<ClusterIssuer>(Consistency::Linearizable).await.map_err(unavailable)?;
+        let cluster_issuers = objects.list::<ClusterIssuer>(Consistency::Linearizable).await.map_err(unavailable)?;
         let mut failure = Problem::Unknown;
         // Try every matching ClusterIssuer: private clusters share one issuer URL, and differ only in their keys.
-        for Stored { object: trusted, .. } in all {
-            let Some(segments) = trusted.spec.wildcard_segments(&issuer) else { continue };
-            match Box::pin(oidc::verify_agent(&trusted, token, now)).await {
+        for Stored { object: cluster_issuer, .. } in cluster_issuers {
+            let Some(segments) = cluster_issuer.spec.wildcard_segments(&issuer) else { continue };
+            match Box::pin(oidc::verify_agent(&cluster_issuer, token, now)).await {
                 Ok(()) => {
-                    let policy = enrolment::issuer_policy(&trusted, &segments);
-                    let credential = format!("clusterissuer/{}", trusted.metadata.name);
+                    let policy = enrolment::issuer_policy(&cluster_issuer, &segments);
+                    let credential = format!("clusterissuer/{}", cluster_issuer.metadata.name);
                     let applicant = Applicant { credential, issuer, key_hash };
-                    return Ok(Self { applicant, policy, uid: trusted.metadata.uid, token: None });
+                    return Ok(Self { applicant, policy, uid: cluster_issuer.metadata.uid, token: None });
                 }
                 // This ClusterIssuer has other keys, which is not a failure worth reporting.
                 Err(Problem::Key) => {}
@@ -124,15 +124,23 @@ impl Registration<'_> {
         let read = async |key: &str| objects.store.get(key, Consistency::Linearizable).await.map_err(unavailable);
         // Read the credential's registered names, the Cluster and any earlier revocation, and decide from them.
         let list_key = format!("{REGISTERED}{uid}");
-        let list = read(&list_key).await?;
-        let registered = list.as_ref().map(|list| serde_json::from_slice(&list.value)).transpose();
-        let mut registered: Vec<Registered> = registered.map_err(unavailable)?.unwrap_or_default();
+        let stored_list = read(&list_key).await?;
+        let registered_names =
+            stored_list.as_ref().map(|stored_list| serde_json::from_slice(&stored_list.value)).transpose();
+        let mut registered_names: Vec<Registered> = registered_names.map_err(unavailable)?.unwrap_or_default();
         let stored = objects.get::<Cluster>("", name, Consistency::Linearizable).await.map_err(unavailable)?;
         let was_removed = read(&revocation_key(&Identity::Cluster { name: name.to_owned() })).await?.is_some();
         let is_expired = token.as_ref().is_some_and(|token| token.spec.expires_at.is_none_or(|at| at <= self.now));
         let cluster = stored.as_ref().map(|stored| &stored.object);
-        let request =
-            enrolment::Request { name, applicant, policy, is_expired, registered: &registered, cluster, was_removed };
+        let request = enrolment::Request {
+            name,
+            applicant,
+            policy,
+            is_expired,
+            registered: &registered_names,
+            cluster,
+            was_removed,
+        };
         let decision = enrolment::decide(request).map_err(refused)?;
         // A repeated request changes nothing, and only learns whether the cluster has been approved.
         if !decision.is_new {
@@ -140,20 +148,21 @@ impl Registration<'_> {
         }
 
         // Build one transaction with the list of names, the Cluster, the token's count of clusters and the audit entry.
-        registered.retain(|entry| entry.name != name);
-        registered.push(Registered { name: name.to_owned(), key_hash: applicant.key_hash.clone() });
+        registered_names.retain(|entry| entry.name != name);
+        registered_names.push(Registered { name: name.to_owned(), key_hash: applicant.key_hash.clone() });
         let mut txn = Txn::default();
-        let value = serde_json::to_vec(&registered).map_err(unavailable)?;
-        put(&mut txn, list_key, list.map(|list| list.mod_revision), value);
+        let value = serde_json::to_vec(&registered_names).map_err(unavailable)?;
+        put(&mut txn, list_key, stored_list.map(|stored_list| stored_list.mod_revision), value);
         let revision = stored.as_ref().map(|stored| stored.revision);
         let cluster = self.requested(name, stored.map(|stored| stored.object), decision.approval);
         put(&mut txn, cluster.key(), revision, objects.encode(&cluster).map_err(unavailable)?);
         if let Some(token) = token {
             // Read the token again for its revision, so that the transaction fails if it is revoked meanwhile.
             let token = objects.get::<kinds::JoinToken>("", &token.metadata.name, Consistency::Linearizable).await;
-            let revoked = || Status::unauthenticated("the join token was revoked");
-            let Stored { object: mut token, revision } = token.map_err(unavailable)?.ok_or_else(revoked)?;
-            token.status = Some(JoinTokenStatus { clusters: Some(registered.len()), ..JoinTokenStatus::default() });
+            let revoked_error = || Status::unauthenticated("the join token was revoked");
+            let Stored { object: mut token, revision } = token.map_err(unavailable)?.ok_or_else(revoked_error)?;
+            token.status =
+                Some(JoinTokenStatus { clusters: Some(registered_names.len()), ..JoinTokenStatus::default() });
             put(&mut txn, token.key(), Some(revision), objects.encode(&token).map_err(unavailable)?);
         }
         let mut entry = self.origin.entry(&AuditAction::of_fleet("register", "clusters", name), 200, self.now);
@@ -184,12 +193,14 @@ impl Registration<'_> {
     fn requested(&self, name: &str, existing: Option<Cluster>, approval: Approval) -> Cluster {
         let Credential { applicant, policy, .. } = &self.credential;
         let mut cluster = existing.unwrap_or_else(|| {
-            let mut fresh = Cluster::new("", name, ClusterSpec { approval: Some(approval), ..ClusterSpec::default() });
-            begin(&mut fresh.metadata, self.now);
-            fresh
+            let mut new_cluster =
+                Cluster::new("", name, ClusterSpec { approval: Some(approval), ..ClusterSpec::default() });
+            begin(&mut new_cluster.metadata, self.now);
+            new_cluster
         });
         let meta = &mut cluster.metadata;
-        if cluster.spec.approval.replace(approval) != Some(approval) {
+        let old_approval = cluster.spec.approval.replace(approval);
+        if old_approval != Some(approval) {
             meta.generation += 1;
         }
         for (key, value) in &policy.labels {

@@ -61,14 +61,14 @@ pub struct MintedToken {
 /// Validates the request and returns the token's lifetime.
 fn validated_lifetime(request: &TokenRequest) -> Result<SignedDuration, TokenError> {
     // A token is for exactly one of: a hub, any clusters within a policy (reusable), or one named cluster.
-    let (default, max) = match (request.cluster.as_str(), request.hub, &request.policy) {
+    let (default_lifetime, max_lifetime) = match (request.cluster.as_str(), request.hub, &request.policy) {
         ("", true, None) => (TOKEN_LIFETIME, TOKEN_LIFETIME_MAX),
         ("", false, Some(policy)) => {
-            let at = Path::root("policy");
+            let policy_field = Path::root("policy");
             let mut errors = FieldErrors::default();
-            policy.validate(&at, &mut errors);
+            policy.validate(&policy_field, &mut errors);
             if policy.names.is_empty() {
-                errors.required(&at.key("names"), "the names that clusters may take, or *");
+                errors.required(&policy_field.key("names"), "the names that clusters may take, or *");
             }
             if let Some(error) = errors.0.first() {
                 return Err(TokenError::Policy(format!("{}: {}", error.field, error.message)));
@@ -83,10 +83,11 @@ fn validated_lifetime(request: &TokenRequest) -> Result<SignedDuration, TokenErr
         }
         _ => return Err(TokenError::Purpose),
     };
-    let Some(seconds) = request.ttl_seconds else { return Ok(default) };
-    let life = SignedDuration::try_from(Duration::from_secs(seconds)).ok();
-    life.filter(|life| (SignedDuration::from_secs(1)..=max).contains(life))
-        .ok_or(TokenError::Lifetime { seconds, max: max.as_secs() })
+    let Some(seconds) = request.ttl_seconds else { return Ok(default_lifetime) };
+    let lifetime = SignedDuration::try_from(Duration::from_secs(seconds)).ok();
+    lifetime
+        .filter(|lifetime| (SignedDuration::from_secs(1)..=max_lifetime).contains(lifetime))
+        .ok_or(TokenError::Lifetime { seconds, max: max_lifetime.as_secs() })
 }
 
 /// Creates a join token and stores a record with the hash of its secret. The token embeds `pin`, the public key hash by

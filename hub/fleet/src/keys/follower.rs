@@ -111,10 +111,10 @@ impl Follower {
         match key {
             SharedKey::Authority => {
                 let Trust { issuing, certificates } = self.keys.trust();
-                let own: Arc<str> = issuing.cert_pem().into();
-                if own != certificates {
-                    data_dir.write_authority(&issuing, &own)?;
-                    self.keys.trust.send_replace(Trust { issuing, certificates: own });
+                let active_certificate: Arc<str> = issuing.cert_pem().into();
+                if active_certificate != certificates {
+                    data_dir.write_authority(&issuing, &active_certificate)?;
+                    self.keys.trust.send_replace(Trust { issuing, certificates: active_certificate });
                     tracing::info!("the previous CA is no longer trusted");
                 }
             }
@@ -128,19 +128,20 @@ impl Follower {
                 vault.replace(&self.keys.data_key(), []);
             }
         }
-        Ok(data_dir.forget_keys(key, &[])?)
+        let ids_to_keep = &[];
+        Ok(data_dir.forget_keys(key, ids_to_keep)?)
     }
 
     /// Fetches both keys of a rotation and activates the one that its phase prescribes. Returns which keys this hub
     /// holds and uses, for its report. Fails if the prescribed key is unavailable.
     async fn apply_rotation(&self, key: SharedKey, rotation: &Rotation) -> Result<HubKeyState, KeyError> {
-        let mut held = Vec::new();
+        let mut held_key_ids = Vec::new();
         for id in [&rotation.next, &rotation.former] {
             if self.ensure_stored(key, id).await? {
-                held.push(id.clone());
+                held_key_ids.push(id.clone());
             }
         }
-        if !held.iter().any(|id| id == rotation.in_use()) {
+        if !held_key_ids.iter().any(|id| id == rotation.in_use()) {
             return Err(KeyError::KeyUnavailable { key, id: rotation.in_use().to_owned() });
         }
         // Activate the key. Both keys also stay in `keys/`, since the rotation may switch back to the other key.
@@ -150,7 +151,7 @@ impl Follower {
         }
         self.keys.data_dir.forget_keys(key, &[&rotation.next, &rotation.former])?;
         Ok(HubKeyState {
-            held,
+            held: held_key_ids,
             uses: rotation.in_use().to_owned(),
             lifetime_seconds: self.certificate.lifetime().as_secs(),
         })
@@ -200,23 +201,23 @@ impl Follower {
     /// Makes the vault encrypt with the key that the rotation prescribes, and also decrypt with the other key if this
     /// hub has it.
     fn activate_data_key(&self, rotation: &Rotation) -> Result<(), KeyError> {
-        let read = |id: &str| -> Result<DataKey, KeyError> {
+        let read_key = |id: &str| -> Result<DataKey, KeyError> {
             let damaged = || KeyError::Damaged { key: SharedKey::Secrets, id: id.to_owned() };
             read_data_key(&self.require_key(SharedKey::Secrets, id)?).ok_or_else(damaged)
         };
-        let in_use = read(rotation.in_use())?;
-        let other = if rotation.in_use() == rotation.next { &rotation.former } else { &rotation.next };
-        if self.keys.data_key() != in_use {
-            self.keys.data_dir.write_data_key(&in_use)?;
-            self.keys.data_key.write().ignore_poison().clone_from(&in_use);
+        let active_key = read_key(rotation.in_use())?;
+        let other_id = if rotation.in_use() == rotation.next { &rotation.former } else { &rotation.next };
+        if self.keys.data_key() != active_key {
+            self.keys.data_dir.write_data_key(&active_key)?;
+            self.keys.data_key.write().ignore_poison().clone_from(&active_key);
         }
-        let other = read(other).ok();
+        let other_key = read_key(other_id).ok();
         let vault = &self.keys.vault;
-        vault.replace(&in_use, other.as_ref());
+        vault.replace(&active_key, other_key.as_ref());
         // Record since which store revision the vault has had all of the fleet's keys. That requires both keys of the
         // rotation, so the revision is cleared while the other key is missing.
-        let since = vault.complete_since().unwrap_or_else(|| self.objects.store.revision());
-        vault.set_complete_since(other.is_some().then_some(since));
+        let complete_since = vault.complete_since().unwrap_or_else(|| self.objects.store.revision());
+        vault.set_complete_since(other_key.is_some().then_some(complete_since));
         Ok(())
     }
 

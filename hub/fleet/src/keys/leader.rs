@@ -62,7 +62,7 @@ pub async fn rotation_status(
     let consistency = Consistency::Linearizable;
     let listing =
         objects.store.list(ListRequest { prefix: KEY_REPORTS.to_owned(), consistency, ..ListRequest::default() });
-    let reported: BTreeMap<u64, BTreeMap<SharedKey, HubKeyState>> = listing
+    let reports: BTreeMap<u64, BTreeMap<SharedKey, HubKeyState>> = listing
         .await?
         .items
         .iter()
@@ -71,14 +71,15 @@ pub async fn rotation_status(
             Some((hub, serde_json::from_slice(&kv.value).ok()?))
         })
         .collect();
-    let fleet = admitted_hubs(objects, consistency).await?.into_iter().filter(|hub| !hub.leaving);
-    let hubs: BTreeMap<u64, Option<HubKeyState>> =
-        fleet.map(|hub| (hub.id, reported.get(&hub.id).and_then(|reported| reported.get(&key)).cloned())).collect();
+    let remaining_hubs = admitted_hubs(objects, consistency).await?.into_iter().filter(|hub| !hub.leaving);
+    let key_states: BTreeMap<u64, Option<HubKeyState>> = remaining_hubs
+        .map(|hub| (hub.id, reports.get(&hub.id).and_then(|reports| reports.get(&key)).cloned()))
+        .collect();
 
     // Once a new Secret encryption key is in use, the rotation also waits until every Secret is re-encrypted with it.
     let must_reencrypt = key == SharedKey::Secrets && rotation.phase == Phase::Use;
     let unsealed = if must_reencrypt { unsealed(objects, &rotation).await? } else { Vec::new() };
-    let step = step(key, &rotation, &hubs, unsealed.is_empty(), now);
+    let step = step(key, &rotation, &key_states, unsealed.is_empty(), now);
     Ok(Some(RotationStatus { rotation, step, revision, unsealed }))
 }
 
@@ -142,19 +143,17 @@ async fn reconcile_once(objects: &Objects, key: SharedKey, clock: &SharedClock) 
     reseal(objects, unsealed).await?;
     // Unless an immediate finish was requested, check the waiting period again with the clock that ignores recent
     // jumps. A jump forward must not retire a key that is still in use.
-    if matches!(step, Step::Finish)
-        && rotation.finish != Some(Finish::Now)
-        && rotation.settles_at.is_some_and(|at| at > clock.for_deletions())
-    {
+    let is_regular_finish = matches!(step, Step::Finish) && rotation.finish != Some(Finish::Now);
+    if is_regular_finish && rotation.settles_at.is_some_and(|at| at > clock.for_deletions()) {
         return Ok(true);
     }
     match step {
         Step::Wait(reasons) => tracing::trace!(%key, ?reasons, "key rotation is waiting"),
-        Step::Change(next) => {
-            let from = rotation.phase;
-            let to = next.phase;
-            if change(objects, key, revision, &next).await? && from != to {
-                tracing::info!(%key, phase = ?to, "key rotation advanced");
+        Step::Change(next_rotation) => {
+            let old_phase = rotation.phase;
+            let new_phase = next_rotation.phase;
+            if change(objects, key, revision, &next_rotation).await? && old_phase != new_phase {
+                tracing::info!(%key, phase = ?new_phase, "key rotation advanced");
             }
         }
         Step::Finish => finish(objects, key, &rotation, revision, now).await?,

@@ -124,7 +124,7 @@ impl OwnCertificate {
     /// Renews the certificate whenever it is due. Never returns.
     pub fn run_renewal(self: Arc<Self>) -> BoxFuture<'static, ()> {
         Box::pin(async move {
-            let mut changed = self.keys.changed();
+            let mut ca_changes = self.keys.changed();
             let mut jitter: f64 = rand::random();
             loop {
                 let verified = self.credentials.current().bundle.verified(self.keys.trust_domain());
@@ -135,7 +135,7 @@ impl OwnCertificate {
                 // Attempt a renewal only if it is due (`wait` is zero) or the CA has changed.
                 tokio::select! {
                     () = tokio::time::sleep(wait), if !wait.is_zero() => continue,
-                    Ok(()) = changed.changed(), if !wait.is_zero() => {}
+                    Ok(()) = ca_changes.changed(), if !wait.is_zero() => {}
                     else => {}
                 }
                 match self.renew_if_due(jitter) {
@@ -172,15 +172,15 @@ fn load_or_issue(
     jitter: f64,
 ) -> Result<Bundle, RunError> {
     let (record, _) = subject;
-    let longest = SignedDuration::try_from(lifetime).unwrap_or(SignedDuration::MAX);
-    let saved = data_dir.leaf().ok().and_then(|(leaf, key)| Bundle::new(&leaf, &key, certificates).ok());
-    let fresh = saved.filter(|bundle| {
+    let max_lifetime = SignedDuration::try_from(lifetime).unwrap_or(SignedDuration::MAX);
+    let saved_bundle = data_dir.leaf().ok().and_then(|(leaf, key)| Bundle::new(&leaf, &key, certificates).ok());
+    let good_bundle = saved_bundle.filter(|bundle| {
         bundle.issuer() == Some(issuing.spki_pin())
             && bundle.verified(issuing.trust_domain()).is_ok_and(|verified| {
                 let is_ours = verified.identity == Identity::Hub { id: record.node_id };
-                let is_within_lifetime = verified.not_after.duration_since(now) <= longest;
+                let is_within_lifetime = verified.not_after.duration_since(now) <= max_lifetime;
                 is_ours && is_within_lifetime && own_due(&verified, now, jitter) != Due::Now
             })
     });
-    fresh.map_or_else(|| issue(data_dir, issuing, certificates, subject, now, lifetime), Ok)
+    good_bundle.map_or_else(|| issue(data_dir, issuing, certificates, subject, now, lifetime), Ok)
 }

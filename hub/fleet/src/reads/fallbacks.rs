@@ -23,17 +23,17 @@ pub async fn fallbacks(
     cluster: &Cluster,
     values: &mut HashMap<String, String>,
 ) -> Vec<Fallback> {
-    let mut prepared = Vec::new();
+    let mut prepared_fallbacks = Vec::new();
     for fallback in fluvial_model::routing::fallbacks::choose(first, sources, cluster) {
         // Restrict the endpoints to the namespace's grants, allow the agent's cloud identity where permitted, and look
         // up the Secrets.
         if let Ok(sources) = permit.confine(&cluster.metadata.name, &fallback.sources)
             && let Ok(sources) = lend(objects, &cluster.metadata.name, &sources).await
-            && let Ok(more) = secrets(objects, &sources).await
+            && let Ok(secret_values) = secrets(objects, &sources).await
         {
-            values.extend(more);
-            prepared.push(Fallback { sources, ..fallback });
+            values.extend(secret_values);
+            prepared_fallbacks.push(Fallback { sources, ..fallback });
         }
     }
-    prepared
+    prepared_fallbacks
 }

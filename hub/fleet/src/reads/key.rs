@@ -98,27 +98,27 @@ impl AccessKey {
     pub(super) fn caller(&self, rights: &AuthorizationCache, denied: &Denied, now: Timestamp) -> Option<Caller> {
         let is_revoked = |user: &str, issued: Timestamp| {
             let identity = Identity::User { name: user.to_owned(), groups: Vec::new() };
-            denied.identities.get(&identity.path()).is_some_and(|until| issued <= *until)
+            denied.identities.get(&identity.path()).is_some_and(|revoked_until| issued <= *revoked_until)
         };
         let mut groups = self.groups.clone();
         let parent_is_valid = match &self.parent {
             Parent::Certificate { user, serial, issued, authority } => {
-                let replaced = denied.authorities.iter().any(|pin| Some(pin.to_hex()) == *authority);
-                !(replaced || denied.serials.contains(serial) || is_revoked(user, *issued))
+                let is_authority_replaced = denied.authorities.iter().any(|pin| Some(pin.to_hex()) == *authority);
+                !(is_authority_replaced || denied.serials.contains(serial) || is_revoked(user, *issued))
             }
             Parent::Token(token) => {
                 // A token that no longer authenticates invalidates the key. Otherwise the token shows its user's
                 // current groups, and that user's key loses the groups that the user has left.
-                if let (Identity::User { name, groups: current }, _) = rights.authenticate(token, now).ok()?
+                if let (Identity::User { name, groups: current_groups }, _) = rights.authenticate(token, now).ok()?
                     && name == self.user
                 {
-                    groups.retain(|group| current.contains(group));
+                    groups.retain(|group| current_groups.contains(group));
                 }
                 true
             }
             Parent::Provider(uid) => rights.has_provider(uid),
         };
-        let valid = parent_is_valid && now < self.expires && !is_revoked(&self.user, self.issued);
-        valid.then(|| Caller(Some(Identity::User { name: self.user.clone(), groups })))
+        let is_valid = parent_is_valid && now < self.expires && !is_revoked(&self.user, self.issued);
+        is_valid.then(|| Caller(Some(Identity::User { name: self.user.clone(), groups })))
     }
 }

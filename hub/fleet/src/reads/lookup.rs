@@ -30,9 +30,9 @@ pub async fn resolve(objects: &Objects, dataset: &Dataset, reference: Option<&st
     let lacks_manifest = |root: &Root| {
         status.and_then(|status| status.version_of(&root.to_string())).is_some_and(|version| version.lacks_manifest)
     };
-    let resolved =
+    let lookup =
         status.ok_or_else(not_found).and_then(|status| reads::manifest(status, reference, jiff::Timestamp::now()));
-    let why = match resolved {
+    let why = match lookup {
         Ok(root) if lacks_manifest(&root) => {
             let message = format!(
                 "no copy of version {reference} of dataset \"{name}\" is known, nor its list of files: none of the adopted \

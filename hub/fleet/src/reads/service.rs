@@ -105,18 +105,19 @@ impl ReadService for ReadCalls {
         let (name, reference) = split_reference(&name);
         self.may_get(&caller, "file", &namespace, name)
             .map_err(|denied| Status::permission_denied(denied.to_string()))?;
-        let about = |what: &str| format!("dataset \"{}/{}\" {what}", printable(&namespace), printable(name));
-        let found = self.objects.get::<Dataset>(&namespace, name, Consistency::Linearizable).await;
-        let dataset = found.map_err(unavailable)?.ok_or_else(|| Status::not_found(about("does not exist")))?.object;
+        let about_dataset = |what: &str| format!("dataset \"{}/{}\" {what}", printable(&namespace), printable(name));
+        let lookup = self.objects.get::<Dataset>(&namespace, name, Consistency::Linearizable).await;
+        let dataset =
+            lookup.map_err(unavailable)?.ok_or_else(|| Status::not_found(about_dataset("does not exist")))?.object;
         if reference == Some("") {
-            return Err(no_version(Reason::NoSuchVersion.as_str(), about("needs a version after the @")));
+            return Err(no_version(Reason::NoSuchVersion.as_str(), about_dataset("needs a version after the @")));
         }
         // A root in the request takes precedence over a version after the `@` in the name.
         let reference = Some(root.as_str()).filter(|root| !root.is_empty()).or(reference);
         let root = resolve(&self.objects, &dataset, reference).await.map_err(|error| match error {
             ApiError::NoSuchVersion { .. } => no_version(Reason::NoSuchVersion.as_str(), error.to_string()),
             ApiError::VersionGone { message } => no_version(Reason::VersionGone.as_str(), message),
-            _ if reference.is_none() => Status::failed_precondition(about("has not been scanned yet")),
+            _ if reference.is_none() => Status::failed_precondition(about_dataset("has not been scanned yet")),
             _ => unavailable(error),
         })?;
 
@@ -129,8 +130,8 @@ impl ReadService for ReadCalls {
         // fallbacks among several sources.
         let needs_identity = sources.iter().any(|source| need_identity(&source.endpoints));
         let agent_cluster = if needs_identity {
-            let all = clusters(&self.objects, true).await.map_err(unavailable)?;
-            all.into_iter().find(|found| found.metadata.name == cluster)
+            let all_clusters = clusters(&self.objects, needs_identity).await.map_err(unavailable)?;
+            all_clusters.into_iter().find(|candidate| candidate.metadata.name == cluster)
         } else if sources.len() > 1 {
             let stored = self.objects.get::<Cluster>("", &cluster, Consistency::Stale).await.map_err(unavailable)?;
             stored.map(|stored| stored.object)
@@ -140,17 +141,17 @@ impl ReadService for ReadCalls {
         let sources = route::lent_to(&sources, agent_cluster.as_ref());
         let source = route::nearest(&sources, &cluster).ok_or_else(|| {
             let advice = "`fluvial dataset s3` finds an endpoint that can read it";
-            Status::failed_precondition(about(&format!("cannot be read by cluster \"{cluster}\": {advice}")))
+            Status::failed_precondition(about_dataset(&format!("cannot be read by cluster \"{cluster}\": {advice}")))
         })?;
 
         // Restrict the source to what the namespace and the agent are granted, and add its Secrets and fallbacks.
-        let refused = |error| match error {
+        let refusal_status = |error| match error {
             ApiError::Forbidden { message, .. } => Status::permission_denied(message),
             other => unavailable(other),
         };
         let permit = Permit::of(&self.objects, &dataset).await.map_err(unavailable)?;
-        let endpoints = permit.confine(&cluster, &source.endpoints).map_err(refused)?;
-        let endpoints = lend(&self.objects, &cluster, &endpoints).await.map_err(refused)?;
+        let endpoints = permit.confine(&cluster, &source.endpoints).map_err(refusal_status)?;
+        let endpoints = lend(&self.objects, &cluster, &endpoints).await.map_err(refusal_status)?;
         let mut secrets = secrets(&self.objects, &source.endpoints).await.map_err(unavailable)?;
         let fallbacks = match &agent_cluster {
             Some(agent_cluster) => {
@@ -195,8 +196,8 @@ impl ReadService for ReadCalls {
                 }
                 // When listing namespaces, one readable dataset is enough, so skip the rest of the namespace. "~" sorts
                 // after every name.
-                let settled = lists_namespaces && names.contains(namespace);
-                after = Some(Dataset::INFO.key(namespace, if settled { "~" } else { name }));
+                let skips_rest_of_namespace = lists_namespaces && names.contains(namespace);
+                after = Some(Dataset::INFO.key(namespace, if skips_rest_of_namespace { "~" } else { name }));
             }
             if !page.more {
                 return Ok(Response::new(ReadableNames { names: names.into_iter().collect() }));

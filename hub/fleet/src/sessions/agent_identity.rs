@@ -63,24 +63,24 @@ pub(super) async fn update(context: &SessionContext, cluster: &str, report: &Age
 /// `may_take_over` is set and that instance has gone silent.
 async fn write(context: &SessionContext, name: &str, report: &AgentReport, may_take_over: bool) -> Result<(), Status> {
     for _ in 0..TRIES {
-        let found = context.objects.get::<Cluster>("", name, Consistency::Linearizable).await;
-        let Some(stored) = found.map_err(|error| object_status(&error))? else {
+        let lookup = context.objects.get::<Cluster>("", name, Consistency::Linearizable).await;
+        let Some(stored) = lookup.map_err(|error| object_status(&error))? else {
             return Err(Status::permission_denied(format!("cluster \"{name}\" was removed: join again")));
         };
         let mut cluster = stored.object;
-        let before = cluster.status.clone().unwrap_or_default();
-        let has_other_instance = !before.instance.is_empty() && before.instance != report.instance;
+        let old_status = cluster.status.clone().unwrap_or_default();
+        let has_other_instance = !old_status.instance.is_empty() && old_status.instance != report.instance;
         if has_other_instance && (!may_take_over || other_instance_is_alive(context, name, &report.instance).await) {
             return Err(Status::already_exists(format!(
                 "another agent is connected for cluster \"{name}\": stop it first, and try again after {TAKEOVER:?}"
             )));
         }
         let hub_relay = if report.supports(features::HUB_RELAY) { context.relay.clone() } else { None };
-        let after = ClusterStatus { hub_relay, ..merge_report(before.clone(), report) };
-        if after == before {
+        let new_status = ClusterStatus { hub_relay, ..merge_report(old_status.clone(), report) };
+        if new_status == old_status {
             return Ok(());
         }
-        cluster.status = Some(after);
+        cluster.status = Some(new_status);
         let value = context.objects.encode(&cluster).map_err(|error| object_status(&error))?;
         match context.objects.txn(Txn::replace(cluster.key(), stored.revision, value)).await {
             Ok(TxnOutcome::Committed { .. }) => return Ok(()),
@@ -99,8 +99,8 @@ async fn write(context: &SessionContext, name: &str, report: &AgentReport, may_t
 async fn check_single_process(context: &SessionContext, cluster: &str, report: &AgentReport) -> Result<(), Status> {
     // Ask the connected agent, at this hub or another, for its process id. No answer counts as an empty reply.
     let ask = v1::Ask { id: 0, question: Some(v1::ask::Question::WhichProcess(v1::WhichProcess {})) };
-    let asked = tokio::time::timeout(RESPONSE_TIMEOUT, context.registry.ask(cluster, ask.clone())).await;
-    let reply = match asked {
+    let local_answer = tokio::time::timeout(RESPONSE_TIMEOUT, context.registry.ask(cluster, ask.clone())).await;
+    let reply = match local_answer {
         Ok(Err(AskError::NotHere { .. })) => {
             context.peers.ask_agent(cluster, &ask, RESPONSE_TIMEOUT).await.ok().flatten().unwrap_or_default()
         }

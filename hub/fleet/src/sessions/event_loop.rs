@@ -132,8 +132,9 @@ impl Session {
         }
 
         // Admit the agent as its cluster's only one, and register the session.
-        let recovering = recovery::in_progress(&self.context.objects).await.map_err(|error| store_status(&error))?;
-        let recovering = recovering.is_some();
+        let recovery_state =
+            recovery::in_progress(&self.context.objects).await.map_err(|error| store_status(&error))?;
+        let recovering = recovery_state.is_some();
         Box::pin(agent_identity::admit(&self.context, &self.cluster, &report)).await?;
         // Subscribe before reading, so that a concurrent change is seen twice rather than missed.
         let secrets = self.context.secrets.subscribe();
@@ -173,7 +174,7 @@ impl Session {
         &self,
         mut inbound: Streaming<v1::AgentMessage>,
         feed: Feed,
-        mut secrets: broadcast::Receiver<Option<Arc<str>>>,
+        mut secret_changes: broadcast::Receiver<Option<Arc<str>>>,
         mut entry: SessionEntry,
         caught_up: impl Future<Output = ()>,
     ) -> Result<End, End> {
@@ -182,18 +183,18 @@ impl Session {
         let inbox = Inbox::default();
         let writer =
             Writer { context: &self.context, cluster: &self.cluster, inbox: &inbox, outbound: self.outbound.clone() };
-        let mut writing = std::pin::pin!(writer.run());
+        let mut report_writer = std::pin::pin!(writer.run());
         let mut control = ControlMessages::default();
         let mut denied_changed = self.context.denied_changed.clone();
         // Queue the whole deny list and the current rates now. The loop below sends only their changes.
         denied_changed.mark_unchanged();
-        let mut denied = self.context.denied.current();
-        control.deny(&denied.identities, &BTreeMap::new());
+        let mut deny_list = self.context.denied.current();
+        control.deny(&deny_list.identities, &BTreeMap::new());
         let mut rates = self.context.rates.subscribe();
         control.rates.enqueue(&rates.borrow_and_update(), &self.cluster);
-        let mut authorities = self.context.issuer.keys.changed();
+        let mut ca_changes = self.context.issuer.keys.changed();
         // An agent whose certificate comes from an earlier CA is asked to renew it.
-        if self.authority != Some(authorities.borrow_and_update().issuing.spki_pin()) {
+        if self.authority != Some(ca_changes.borrow_and_update().issuing.spki_pin()) {
             control.renew_after_ms = Some(self.renewal_delay_ms());
         }
 
@@ -201,7 +202,7 @@ impl Session {
         let mut caught_up = std::pin::pin!(caught_up);
         let mut last_received = Instant::now();
         let mut tick = tokio::time::interval(HEARTBEAT);
-        let mut life = std::pin::pin!(tokio::time::sleep(
+        let mut session_expiry = std::pin::pin!(tokio::time::sleep(
             SESSION_LIFETIME.mul_f64(rand::random_range(1.0 - LIFETIME_JITTER..1.0 + LIFETIME_JITTER))
         ));
         loop {
@@ -216,17 +217,17 @@ impl Session {
                     self.receive(received, &inbox, &mut control)?;
                 }
                 events = watch.next() => queue.enqueue_changed(&events.map_err(|error| store_status(&error))?),
-                change = secrets.recv() => match change {
+                change = secret_changes.recv() => match change {
                     Ok(key) => queue.enqueue_secret_users(key.as_deref()),
                     // It is unknown which Secrets have changed, so send every assignment that uses one again.
                     Err(broadcast::error::RecvError::Lagged(_)) => queue.enqueue_secret_users(None),
                     Err(broadcast::error::RecvError::Closed) => return Ok(End::Move),
                 },
                 // Build a message only once there is room for it, so that a slow agent does not block the loop.
-                room = self.outbound.reserve(), if control.has_work() || queue.has_work(watch.revision()) => {
-                    let Ok(room) = room else { return Ok(End::Left) };
+                send_permit = self.outbound.reserve(), if control.has_work() || queue.has_work(watch.revision()) => {
+                    let Ok(send_permit) = send_permit else { return Ok(End::Left) };
                     if let Some(next) = Box::pin(next_message(&mut control, &mut queue, watch.revision())).await? {
-                        room.send(Box::new(Ok(message(next))));
+                        send_permit.send(Box::new(Ok(message(next))));
                     }
                 }
                 question = entry.questions.recv(), if control.pending_requests.len() < MAX_PENDING_REQUESTS => {
@@ -234,7 +235,7 @@ impl Session {
                     let Some(question) = question else { return Err(superseded()) };
                     control.ask(question.ask, question.answer);
                 }
-                status = writing.as_mut() => return Err(status.into()),
+                status = report_writer.as_mut() => return Err(status.into()),
                 // Once per heartbeat interval, check that the agent is alive and do the housekeeping.
                 _ = tick.tick() => {
                     if last_received.elapsed() > UNREACHABLE_AFTER {
@@ -244,14 +245,14 @@ impl Session {
                     queue.schedule_synced();
                 }
                 Ok(()) = denied_changed.changed() => {
-                    let now = self.context.denied.current();
-                    control.deny(&now.identities, &denied.identities);
-                    denied = now;
+                    let new_deny_list = self.context.denied.current();
+                    control.deny(&new_deny_list.identities, &deny_list.identities);
+                    deny_list = new_deny_list;
                 }
-                Ok(()) = authorities.changed() => control.renew_after_ms = Some(self.renewal_delay_ms()),
+                Ok(()) = ca_changes.changed() => control.renew_after_ms = Some(self.renewal_delay_ms()),
                 Ok(()) = rates.changed() => control.rates.enqueue(&rates.borrow_and_update(), &self.cluster),
                 () = entry.replaced.cancelled() => return Err(superseded()),
-                () = life.as_mut() => return Ok(End::Move),
+                () = session_expiry.as_mut() => return Ok(End::Move),
                 // The recovery is over: make the agent reconnect and resync.
                 () = caught_up.as_mut() => return Ok(End::Move),
                 () = self.ending.cancelled() => return Ok(End::Move),

@@ -59,11 +59,12 @@ impl Feed {
         cursor: Revision,
     ) -> Result<Self, ObjectError> {
         let prefix = assignments_prefix(cluster);
-        let failed = |source| ObjectError::Store { key: prefix.clone(), source };
-        if same_history && cursor > Revision(0) && cursor <= objects.store.revision() {
+        let store_error = |source| ObjectError::Store { key: prefix.clone(), source };
+        let can_resume = same_history && cursor > Revision(0) && cursor <= objects.store.revision();
+        if can_resume {
             // `injected_bug!` injects a fault on purpose, to check that the simulation finds it.
-            let after = if injected_bug!(FeedSkipsOfflineChanges) { objects.store.revision() } else { cursor };
-            match objects.store.watch(&prefix, after).await {
+            let watch_after = if injected_bug!(FeedSkipsOfflineChanges) { objects.store.revision() } else { cursor };
+            match objects.store.watch(&prefix, watch_after).await {
                 Ok(watch) => {
                     let listing = list(objects, &prefix, Consistency::Stale).await?;
                     let mut queue = Queue::new(objects, cluster, features);
@@ -74,12 +75,12 @@ impl Feed {
                 }
                 // The store cannot replay the changes since the cursor, so fall back to a full sync.
                 Err(StoreError::Compacted { .. } | StoreError::FutureRevision { .. }) => {}
-                Err(error) => return Err(failed(error)),
+                Err(error) => return Err(store_error(error)),
             }
         }
         // The agent drops whatever is not listed, so the list must be linearizable.
         let listing = list(objects, &prefix, Consistency::Linearizable).await?;
-        let watch = objects.store.watch(&prefix, listing.revision).await.map_err(failed)?;
+        let watch = objects.store.watch(&prefix, listing.revision).await.map_err(store_error)?;
         let mut queue = Queue::new(objects, cluster, features);
         for kv in &listing.items {
             queue.enqueue(&kv.key, kv.mod_revision);
@@ -176,14 +177,14 @@ impl Queue {
     /// Takes the next queued assignment and builds its `Assign` or `Withdraw` message. Returns `None` if that
     /// assignment is withheld or cannot be decoded.
     ///
-    /// If the queue is empty, returns `Synced`, which confirms that the agent has everything up to the watch's revision
-    /// `at`.
-    pub(super) async fn next(&mut self, at: Revision) -> Result<Option<Message>, ObjectError> {
+    /// If the queue is empty, returns `Synced`, which confirms that the agent has everything up to
+    /// `watch_revision`.
+    pub(super) async fn next(&mut self, watch_revision: Revision) -> Result<Option<Message>, ObjectError> {
         let Some((id, revision)) = self.pending.pop_first() else {
             self.sync_pending = false;
-            self.synced = Some(at);
+            self.synced = Some(watch_revision);
             return Ok(Some(Message::Synced(v1::Synced {
-                revision: at.0,
+                revision: watch_revision.0,
                 kept: self.withheld.iter().cloned().collect(),
             })));
         };
@@ -226,15 +227,17 @@ impl Queue {
 /// Without the second read, a Secret written after the assignment's deletion could give the assignment a higher
 /// generation than the deletion, and the agent would ignore the deletion as stale.
 async fn read(objects: &Objects, key: &str) -> Result<Option<(KeyValue, Option<Resolved>)>, ObjectError> {
-    let get = async || {
-        let found = objects.store.get(key, Consistency::Stale).await;
-        found.map_err(|source| ObjectError::Store { key: key.to_owned(), source })
+    let read_assignment = async || {
+        let lookup = objects.store.get(key, Consistency::Stale).await;
+        lookup.map_err(|source| ObjectError::Store { key: key.to_owned(), source })
     };
     loop {
-        let Some(kv) = get().await? else { return Ok(None) };
+        let Some(kv) = read_assignment().await? else { return Ok(None) };
         let resolved = resolve(objects, &kv).await?;
-        let by_secret = resolved.as_ref().is_some_and(|resolved| resolved.generation > kv.mod_revision);
-        if !by_secret || get().await?.is_some_and(|again| again.mod_revision == kv.mod_revision) {
+        let is_generation_from_secret = resolved.as_ref().is_some_and(|resolved| resolved.generation > kv.mod_revision);
+        if !is_generation_from_secret
+            || read_assignment().await?.is_some_and(|second_read| second_read.mod_revision == kv.mod_revision)
+        {
             return Ok(Some((kv, resolved)));
         }
     }
@@ -270,7 +273,7 @@ async fn resolve(objects: &Objects, kv: &KeyValue) -> Result<Option<Resolved>, O
                 // This hub has all keys, so no hub can decrypt the Secret. Treat it as missing: the agent reports that,
                 // and the cluster's other work goes on.
                 Err(ObjectError::Vault { .. }) if objects.vault.complete_since().is_some() => None,
-                found => found?,
+                lookup => lookup?,
             };
             secret_cache.insert(key.clone(), secret);
         }

@@ -66,8 +66,8 @@ impl HubService for HubCalls {
     async fn get_block(&self, request: Request<v1::BlockRequest>) -> Result<Response<v1::Block>, Status> {
         let v1::BlockRequest { hash: name, more } = request.into_inner();
         let hash = block_hash(&name)?;
-        let found = self.context.blocks.get_local(hash).await?;
-        let data = found.ok_or_else(|| Status::not_found(format!("block {hash} not found")))?;
+        let block = self.context.blocks.get_local(hash).await?;
+        let data = block.ok_or_else(|| Status::not_found(format!("block {hash} not found")))?;
         let more = self.context.blocks.more(&data, &more).await?;
         Ok(Response::new(v1::Block { hash: name, data, more, ..v1::Block::default() }))
     }
@@ -128,8 +128,8 @@ impl HubService for HubCalls {
             return Err(Status::permission_denied("only a hub may call this method"));
         };
         let objects = &self.context.objects;
-        let fleet = admitted_hubs(objects, Consistency::Linearizable).await.map_err(|error| store_status(&error))?;
-        if !fleet.iter().any(|hub| hub.id == caller && !hub.leaving) {
+        let hubs = admitted_hubs(objects, Consistency::Linearizable).await.map_err(|error| store_status(&error))?;
+        if !hubs.iter().any(|hub| hub.id == caller && !hub.leaving) {
             return Err(Status::permission_denied(format!("hub {caller} is not a member of this fleet")));
         }
         let secret = self.context.issuer.keys.secret(key, id).map_err(|error| {
@@ -139,8 +139,8 @@ impl HubService for HubCalls {
         let secret = secret.ok_or_else(|| Status::not_found("key not found"))?;
         let mut entry = origin(&request).entry(&audit_action("read", key), 200, self.context.issuer.clock.now());
         entry.add(id);
-        let audited = objects.store.txn(Txn { audit: vec![entry], ..Txn::default() }).await;
-        audited.map_err(|error| store_status(&error))?;
+        let audit_write = objects.store.txn(Txn { audit: vec![entry], ..Txn::default() }).await;
+        audit_write.map_err(|error| store_status(&error))?;
         Ok(Response::new(v1::SharedKeyResponse { secret: secret.expose_secret().to_owned() }))
     }
 }
@@ -153,9 +153,9 @@ pub fn forward_heartbeats(liveness: Arc<Liveness>, peers: Arc<Peers>) -> BoxFutu
         loop {
             tick.tick().await;
             let age_ms = |age: Duration| u64::try_from(age.as_millis()).unwrap_or(u64::MAX);
-            let seen = liveness.within(HEARTBEAT_TIMEOUT);
+            let heartbeat_ages = liveness.within(HEARTBEAT_TIMEOUT);
             let beats: Vec<_> =
-                seen.into_iter().map(|(cluster, age)| v1::Beat { cluster, age_ms: age_ms(age) }).collect();
+                heartbeat_ages.into_iter().map(|(cluster, age)| v1::Beat { cluster, age_ms: age_ms(age) }).collect();
             if beats.is_empty() {
                 continue;
             }

@@ -112,39 +112,43 @@ impl Rates {
     /// linearizable read. Returns only with an error.
     async fn follow(&self, objects: &Objects, clock: &dyn Clock) -> Result<(), ObjectError> {
         // Take the revision before listing, so that a concurrent change is seen twice rather than missed.
-        let since = objects.store.revision();
+        let start_revision = objects.store.revision();
         let read_started = Instant::now();
         let mut inputs = RateInputs::load(objects).await?;
         let watch = async |prefix: String| -> Result<Watch, ObjectError> {
-            objects.store.watch(&prefix, since).await.map_err(|source| ObjectError::Store { key: prefix, source })
+            objects
+                .store
+                .watch(&prefix, start_revision)
+                .await
+                .map_err(|source| ObjectError::Store { key: prefix, source })
         };
         let mut links = watch(Link::INFO.prefix()).await?;
         let mut clusters = watch(Cluster::INFO.prefix()).await?;
         let mut migrates = watch(DataMigrate::INFO.prefix()).await?;
         self.computed.send_replace(Allocations { shares: inputs.shares(clock.now()), confirmed: Some(read_started) });
-        let mut renew = tokio::time::interval_at(read_started + RENEW, RENEW);
-        renew.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let failed = |source| ObjectError::Store { key: "/".to_owned(), source };
+        let mut renewal_timer = tokio::time::interval_at(read_started + RENEW, RENEW);
+        renewal_timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let store_error = |source| ObjectError::Store { key: "/".to_owned(), source };
         loop {
-            let changed = tokio::select! {
-                events = links.next() => inputs.apply_links(objects, &events.map_err(failed)?),
-                events = clusters.next() => inputs.apply_clusters(objects, &events.map_err(failed)?),
-                events = migrates.next() => inputs.apply_migrates(objects, &events.map_err(failed)?),
-                _ = renew.tick() => {
+            let must_recompute = tokio::select! {
+                events = links.next() => inputs.apply_links(objects, &events.map_err(store_error)?),
+                events = clusters.next() => inputs.apply_clusters(objects, &events.map_err(store_error)?),
+                events = migrates.next() => inputs.apply_migrates(objects, &events.map_err(store_error)?),
+                _ = renewal_timer.tick() => {
                     let read_started = Instant::now();
                     // The value is unused: the read only proves that this hub still reaches a quorum.
-                    objects.store.get(EPOCH_KEY, Consistency::Linearizable).await.map_err(failed)?;
+                    objects.store.get(EPOCH_KEY, Consistency::Linearizable).await.map_err(store_error)?;
                     self.computed.send_modify(|computed| computed.confirmed = Some(read_started));
                     // Recompute if any Link has time windows, because a window begins or ends without an event.
                     inputs.links.values().any(|link| !link.spec.windows.is_empty())
                 }
             };
-            if changed {
+            if must_recompute {
                 let shares = inputs.shares(clock.now());
                 self.computed.send_if_modified(|computed| {
-                    let changed = computed.shares != shares;
+                    let have_shares_changed = computed.shares != shares;
                     computed.shares = shares;
-                    changed
+                    have_shares_changed
                 });
             }
         }

@@ -103,7 +103,7 @@ impl Writer<'_> {
     /// Stores the inbox's reports as they become due, until the agent disconnects or must be rejected. Returns the
     /// status that ends the session.
     pub(super) async fn run(self) -> Status {
-        let mut written: HashMap<String, Written> = HashMap::new();
+        let mut last_writes: HashMap<String, Written> = HashMap::new();
         let mut next_wake: Option<Instant> = None;
         loop {
             tokio::select! {
@@ -113,8 +113,8 @@ impl Writer<'_> {
 
             // Store the agent's report about itself. After a transient failure, put it back unless a newer one has
             // arrived, and retry later.
-            let agent = self.inbox.waiting().agent.take();
-            if let Some(report) = agent
+            let agent_report = self.inbox.waiting().agent.take();
+            if let Some(report) = agent_report
                 && let Err(status) = Box::pin(agent_identity::update(self.context, self.cluster, &report)).await
             {
                 if matches!(status.code(), tonic::Code::Unavailable | tonic::Code::Aborted) {
@@ -126,14 +126,14 @@ impl Writer<'_> {
             }
 
             // Store the due reports about assignments, and wake up for the next due report or retry.
-            let (due, next) = self.take_due(&written);
-            next_wake = next;
-            if due.is_empty() {
+            let (due_reports, next_due_at) = self.take_due(&last_writes);
+            next_wake = next_due_at;
+            if due_reports.is_empty() {
                 continue;
             }
             // Boxed to keep idle sessions small: most sessions have nothing to report most of the time.
-            match Box::pin(self.write_all(due, &mut written)).await {
-                Ok(retry) => next_wake = next_wake.into_iter().chain(retry).min(),
+            match Box::pin(self.write_all(due_reports, &mut last_writes)).await {
+                Ok(retry_at) => next_wake = next_wake.into_iter().chain(retry_at).min(),
                 Err(status) => return status,
             }
         }
@@ -143,57 +143,60 @@ impl Writer<'_> {
     /// the inbox; if there are any, returns when to retry them.
     async fn write_all(
         &self,
-        due: Vec<(String, StoredReport)>,
-        written: &mut HashMap<String, Written>,
+        due_reports: Vec<(String, StoredReport)>,
+        last_writes: &mut HashMap<String, Written>,
     ) -> Result<Option<Instant>, Status> {
-        let mut next_wake = None;
-        let mut writes = futures::stream::iter(due)
-            .map(|(id, stored)| async move {
-                let outcome = self.write(&id, &stored).await;
-                (id, stored, outcome)
+        let mut retry_at = None;
+        let mut writes = futures::stream::iter(due_reports)
+            .map(|(id, report)| async move {
+                let outcome = self.write(&id, &report).await;
+                (id, report, outcome)
             })
             .buffer_unordered(PARALLEL);
-        while let Some((id, stored, outcome)) = writes.next().await {
+        while let Some((id, report, outcome)) = writes.next().await {
             match outcome {
                 Outcome::Deferred => {
-                    self.inbox.waiting().reports.entry(id).or_insert(stored);
-                    next_wake = Some(Instant::now() + RETRY);
+                    self.inbox.waiting().reports.entry(id).or_insert(report);
+                    retry_at = Some(Instant::now() + RETRY);
                     continue;
                 }
                 Outcome::Obsolete => {
-                    written.remove(&id);
+                    last_writes.remove(&id);
                 }
                 Outcome::Stored => {
-                    written.insert(id.clone(), Written { at: Instant::now(), stored: stored.clone() });
+                    last_writes.insert(id.clone(), Written { at: Instant::now(), stored: report.clone() });
                 }
             }
-            let ack = v1::Ack { id, generation: stored.generation, refused: String::new() };
+            let ack = v1::Ack { id, generation: report.generation, refused: String::new() };
             let message = v1::HubMessage { message: Some(Message::ReportStored(ack)) };
             if self.outbound.send(Box::new(Ok(message))).await.is_err() {
                 return Err(Status::cancelled("the agent has disconnected"));
             }
         }
-        Ok(next_wake)
+        Ok(retry_at)
     }
 
     /// Takes the due reports from the inbox, and returns them with the time at which the next one is due. A report that
     /// changes only progress waits until `PROGRESS_INTERVAL` after the last write.
-    fn take_due(&self, written: &HashMap<String, Written>) -> (Vec<(String, StoredReport)>, Option<Instant>) {
+    fn take_due(&self, last_writes: &HashMap<String, Written>) -> (Vec<(String, StoredReport)>, Option<Instant>) {
         let now = Instant::now();
-        let mut next: Option<Instant> = None;
-        let mut due = Vec::new();
+        let mut next_due_at: Option<Instant> = None;
+        let mut due_reports = Vec::new();
         let mut waiting = self.inbox.waiting();
         for (id, report) in std::mem::take(&mut waiting.reports) {
-            match written.get(&id) {
-                Some(last) if !is_significant_change(&last.stored, &report) && now < last.at + PROGRESS_INTERVAL => {
-                    let at = last.at + PROGRESS_INTERVAL;
-                    next = Some(next.map_or(at, |next| next.min(at)));
+            match last_writes.get(&id) {
+                Some(last_write)
+                    if !is_significant_change(&last_write.stored, &report)
+                        && now < last_write.at + PROGRESS_INTERVAL =>
+                {
+                    let due_at = last_write.at + PROGRESS_INTERVAL;
+                    next_due_at = Some(next_due_at.map_or(due_at, |next_due_at| next_due_at.min(due_at)));
                     waiting.reports.insert(id, report);
                 }
-                _ => due.push((id, report)),
+                _ => due_reports.push((id, report)),
             }
         }
-        (due, next)
+        (due_reports, next_due_at)
     }
 
     /// Stores one report, with a few attempts. If they all conflict or the store fails, the report is deferred.
@@ -226,27 +229,32 @@ impl Writer<'_> {
         let store = &self.context.objects.store;
         let assignment = assignment_key(self.cluster, id);
         let key = report_key(self.cluster, id);
-        let Some(assigned) = store.get(&assignment, consistency).await? else {
+        let Some(stored_assignment) = store.get(&assignment, consistency).await? else {
             // A stale read may merely lag behind, so only a linearizable one makes the report obsolete.
             return Ok((consistency == Consistency::Linearizable).then_some(Outcome::Obsolete));
         };
-        let current = store.get(&key, consistency).await?;
-        let stored = current.as_ref().and_then(|kv| StoredReport::from_json(&kv.value).ok());
-        match stored {
-            Some(stored) if stored == *report => return Ok(Some(Outcome::Stored)),
-            Some(stored) if is_older(report, &stored) => return Ok(Some(Outcome::Obsolete)),
+        let stored_entry = store.get(&key, consistency).await?;
+        let stored_report = stored_entry.as_ref().and_then(|kv| StoredReport::from_json(&kv.value).ok());
+        match stored_report {
+            Some(stored_report) if stored_report == *report => return Ok(Some(Outcome::Stored)),
+            Some(stored_report) if is_older(report, &stored_report) => return Ok(Some(Outcome::Obsolete)),
             _ => {}
         }
         let value = report
             .to_json()
             .map(String::into_bytes)
             .map_err(|error| StoreError::Malformed { reason: error.to_string() })?;
-        let unchanged = match current {
+        let report_unchanged = match stored_entry {
             Some(kv) => Compare::UnchangedSince { key: key.clone(), revision: kv.mod_revision },
             None => Compare::Absent { key: key.clone() },
         };
-        let exists = Compare::UnchangedSince { key: assignment, revision: assigned.mod_revision };
-        let txn = Txn { compares: vec![exists, unchanged], ops: vec![Op::Put { key, value }], ..Txn::default() };
+        let assignment_unchanged =
+            Compare::UnchangedSince { key: assignment, revision: stored_assignment.mod_revision };
+        let txn = Txn {
+            compares: vec![assignment_unchanged, report_unchanged],
+            ops: vec![Op::Put { key, value }],
+            ..Txn::default()
+        };
         match store.txn(txn).await? {
             TxnOutcome::Committed { .. } => Ok(Some(Outcome::Stored)),
             TxnOutcome::Conflict { .. } => Ok(None),

@@ -46,8 +46,8 @@ pub(super) async fn report(context: &SessionContext, cluster: &str, agent: &Agen
 async fn record(context: &SessionContext, name: &str, agent: &AgentReport, reason: &str) -> Result<(), ObjectError> {
     let objects = &context.objects;
     let now = context.issuer.clock.now();
-    let last = last_event(objects, name).await?.unwrap_or_default();
-    if last.last_timestamp.is_some_and(|at| now.duration_since(at).abs() < INTERVAL) {
+    let previous_event = last_event(objects, name).await?.unwrap_or_default();
+    if previous_event.last_timestamp.is_some_and(|at| now.duration_since(at).abs() < INTERVAL) {
         return Ok(());
     }
     let node = printable(agent.nodes.first().map_or("", |node| node.node.as_str()));
@@ -68,8 +68,8 @@ async fn record(context: &SessionContext, name: &str, agent: &AgentReport, reaso
         reason: "AgentRefused".to_owned(),
         message,
         event_type: "Warning".to_owned(),
-        count: last.count.saturating_add(1),
-        first_timestamp: last.first_timestamp.or(Some(now)),
+        count: previous_event.count.saturating_add(1),
+        first_timestamp: previous_event.first_timestamp.or(Some(now)),
         last_timestamp: Some(now),
         source: EventSource { component: "fluvial-hub".to_owned(), host: String::new() },
         ..Event::default()

@@ -356,9 +356,9 @@ fn read_all(file: &mut HashingReader<impl Read>) -> io::Result<Contents> {
     while file.piece()?.is_some() {}
     let footer_text = file.text("footer")?;
     let digest = file.digest.finalize();
-    let mut written = [0; DIGEST];
-    file.from.read_exact(&mut written)?;
-    if digest != written {
+    let mut stored_digest = [0; DIGEST];
+    file.from.read_exact(&mut stored_digest)?;
+    if digest != stored_digest {
         return Err(damaged("checksum mismatch"));
     }
     if file.from.read(&mut [0])? != 0 {
@@ -427,18 +427,19 @@ impl Reader {
     /// A wrong key or an I/O error.
     pub fn open(path: &Path, contents: &Contents, key: &Zeroizing<[u8; KEY_BYTES]>) -> Result<Self, SnapshotError> {
         let open = || {
-            let mut from = HashingReader::new(BufReader::new(File::open(path)?));
-            let (_, header) = from.head()?;
+            let mut file = HashingReader::new(BufReader::new(File::open(path)?));
+            let (_, header) = file.head()?;
             if header != contents.header {
                 return Err(damaged("it was changed while it was read"));
             }
-            let seal = PieceCipher::new(key, &header, from.digest.finalize()).map_err(io::Error::other)?;
-            let next = from.piece()?;
+            let cipher = PieceCipher::new(key, &header, file.digest.finalize()).map_err(io::Error::other)?;
+            let first_piece = file.piece()?;
             let footer = contents.footer_text.clone();
-            let mut opening = DecryptingReader { from, seal, footer, next, open: Vec::new(), read: 0 };
+            let mut decrypting_reader =
+                DecryptingReader { from: file, seal: cipher, footer, next: first_piece, open: Vec::new(), read: 0 };
             // Decrypt eagerly, to detect a wrong password before anything is created.
-            opening.advance()?;
-            Ok(BufReader::new(zstd::Decoder::new(opening)?))
+            decrypting_reader.advance()?;
+            Ok(BufReader::new(zstd::Decoder::new(decrypting_reader)?))
         };
         Ok(Self { from: open().map_err(failed(path))?, path: path.to_owned() })
     }

@@ -108,10 +108,10 @@ pub fn restore(options: RestoreOptions) -> Result<RestoreReport, SnapshotError> 
     let staging = tempfile::Builder::new().prefix(".fluvial-restore-").tempdir_in(parent).map_err(write_failed)?;
     let restored = Restoring::begin(&contents, staging.path(), advertise)?.run(&mut reader, &keys, &options)?;
     sync_all(staging.path()).map_err(write_failed)?;
-    let staged = staging.keep();
-    if let Err(source) = std::fs::rename(&staged, target) {
+    let staged_path = staging.keep();
+    if let Err(source) = std::fs::rename(&staged_path, target) {
         // The rename error matters more than a cleanup failure.
-        let _ = std::fs::remove_dir_all(&staged);
+        let _ = std::fs::remove_dir_all(&staged_path);
         return Err(write_failed(source));
     }
     File::open(parent).and_then(|parent| parent.sync_all()).map_err(write_failed)?;
@@ -222,7 +222,7 @@ impl Restoring {
             self.next_hub = number.ok_or_else(|| SnapshotError::damaged(format!("{key} holds an invalid number")))?;
             return Ok(());
         }
-        let left_out = [EPOCH_KEY, RECOVERY_KEY, HUBS_BELOW].contains(&key)
+        let is_left_out = [EPOCH_KEY, RECOVERY_KEY, HUBS_BELOW].contains(&key)
             || key.starts_with(HUBS)
             || key.starts_with(KEY_REPORTS)
             || key.starts_with(KEY_IDS)
@@ -230,7 +230,7 @@ impl Restoring {
             || key == rotation_key(SharedKey::Secrets)
             // Drop the join tokens, because one that was used after the snapshot would become valid again.
             || key.starts_with(&JoinToken::INFO.prefix());
-        if left_out {
+        if is_left_out {
             return Ok(());
         }
         if key == rotation_key(SharedKey::Authority) {
@@ -285,7 +285,7 @@ impl Restoring {
             separate_teams: false,
             etcd: None,
         };
-        let own = AdmittedHub {
+        let new_hub = AdmittedHub {
             id: hub,
             address: self.advertise,
             token: String::new(),
@@ -293,7 +293,7 @@ impl Restoring {
             removal_deadline: None,
         };
         let recovery = Recovery { settle_seconds: options.settle.as_secs(), until: None };
-        self.seeding.put(&hub_key(hub), &to_json(&own)?)?;
+        self.seeding.put(&hub_key(hub), &to_json(&new_hub)?)?;
         self.seeding.put(NEXT_HUB_KEY, (hub + 1).to_string().as_bytes())?;
         self.seeding.put(HUBS_BELOW, &hubs_below(hub))?;
         self.seeding.put(RECOVERY_KEY, &to_json(&recovery)?)?;

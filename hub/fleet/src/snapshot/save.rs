@@ -91,14 +91,14 @@ impl Saver {
     ) -> Result<mpsc::Receiver<io::Result<Bytes>>, SaveError> {
         let permit = self.permit.clone().try_acquire_owned().map_err(|_| SaveError::Busy)?;
         let epoch = epoch_at(&self.objects, consistency).await?;
-        let first = ListRequest { consistency, ..ListRequest::page(PAGE) };
-        let first = self.objects.store.list(first).await?;
+        let request = ListRequest { consistency, ..ListRequest::page(PAGE) };
+        let first_page = self.objects.store.list(request).await?;
         let (chunks, receiver) = mpsc::channel(CHUNKS);
         let saver = self.clone();
         let runtime = Handle::current();
         fluvial_runtime::spawn_blocking(move || {
             let writer = ChunkWriter { chunks: chunks.clone(), runtime: runtime.clone(), waiting: BytesMut::new() };
-            if let Err(error) = saver.write(writer, (derivation, key), epoch, first, &runtime, permit) {
+            if let Err(error) = saver.write(writer, (derivation, key), epoch, first_page, &runtime, permit) {
                 tracing::warn!(error = &error as &dyn std::error::Error, "a snapshot download was interrupted");
                 // The client may be gone, and detects the truncation in any case.
                 let _ = chunks.try_send(Err(io::Error::other(error)));
@@ -107,18 +107,18 @@ impl Saver {
         Ok(receiver)
     }
 
-    /// Writes the whole snapshot: the header, the shared keys, all objects and their manifest blocks. `first` is the
-    /// first page of the store's listing, and fixes the revision. Runs on the blocking pool.
+    /// Writes the whole snapshot: the header, the shared keys, all objects and their manifest blocks. `first_page` of
+    /// the store's listing fixes the revision. Runs on the blocking pool.
     fn write(
         &self,
         writer: ChunkWriter,
         (derivation, key): (Derivation, Zeroizing<[u8; KEY_BYTES]>),
         epoch: u64,
-        first: Listing,
+        first_page: Listing,
         runtime: &Handle,
         _permit: OwnedSemaphorePermit,
     ) -> Result<(), SaveError> {
-        let revision = first.revision;
+        let revision = first_page.revision;
         let source = Source {
             trust_domain: self.keys.trust_domain().to_string(),
             cluster: self.cluster.clone(),
@@ -138,18 +138,18 @@ impl Saver {
         }))?;
         let mut footer = Footer::default();
         let mut roots = Vec::new();
-        let datasets = Dataset::INFO.prefix();
-        let secrets = Secret::INFO.prefix();
+        let dataset_prefix = Dataset::INFO.prefix();
+        let secret_prefix = Secret::INFO.prefix();
         // Write the objects first, and collect from the datasets the roots of the manifests whose blocks follow.
-        let mut page = first;
+        let mut page = first_page;
         loop {
             let after = page.items.last().map(|kv| kv.key.clone());
             for kv in page.items {
-                if kv.key.starts_with(&datasets) {
+                if kv.key.starts_with(&dataset_prefix) {
                     self.collect_roots(&kv, &mut roots);
                 }
                 // A Secret that cannot be decrypted is left out, and the footer reports it.
-                let value = if let Some(name) = kv.key.strip_prefix(&secrets) {
+                let value = if let Some(name) = kv.key.strip_prefix(&secret_prefix) {
                     let Some(sealed) = self.reencrypt(&kv, &vault, revision)? else {
                         footer.unreadable_secrets += 1;
                         if footer.unreadable_secrets <= MAX_NAMED_SECRETS {
@@ -216,22 +216,22 @@ impl Saver {
         writer: &mut Writer<ChunkWriter>,
         footer: &mut Footer,
     ) -> Result<(), SaveError> {
-        let get = self.blocks.getter();
+        let read_block = self.blocks.getter();
         // Remember the blocks already visited, because manifests share them. The set stays small: it takes 32 bytes for
         // a block of up to 256 KiB.
-        let mut seen = HashSet::new();
+        let mut visited_blocks = HashSet::new();
         // Walk the needed trees first, so that a missing block that they share with other trees is counted.
         roots.sort_by_key(|root| root.is_needed);
-        let mut waiting = roots;
-        while let Some(PendingBlock { hash, is_needed }) = waiting.pop() {
-            if !seen.insert(hash) {
+        let mut pending_blocks = roots;
+        while let Some(PendingBlock { hash, is_needed }) = pending_blocks.pop() {
+            if !visited_blocks.insert(hash) {
                 continue;
             }
-            let Some(data) = get(&hash) else {
+            let Some(data) = read_block(&hash) else {
                 footer.missing_blocks += u64::from(is_needed);
                 continue;
             };
-            waiting.extend(below(&data).into_iter().map(|hash| PendingBlock { hash, is_needed }));
+            pending_blocks.extend(below(&data).into_iter().map(|hash| PendingBlock { hash, is_needed }));
             footer.blocks += 1;
             writer.put(Record::Block(v1::SnapshotBlock { hash: Bytes::copy_from_slice(hash.as_bytes()), data }))?;
         }
