@@ -49,52 +49,55 @@ const STATUS_ATTEMPTS: usize = 5;
 /// again, so the remaining nodes follow.
 const REVOKE_BATCH: usize = 25;
 
-/// Updates every cluster's liveness state. `leading` is how long this hub has been the leader.
+/// Updates every cluster's liveness state. `time_as_leader` is how long this hub has been the leader.
 pub(super) async fn update_liveness(
     context: &PlannerContext,
     informer: &InformerCache,
     failures: &mut Failures,
-    leading: Duration,
+    time_as_leader: Duration,
 ) -> Result<(), ObjectError> {
     let now = context.clock.now();
     // Find the clusters whose state or generation has changed, and those that need only a fresher `lastSeen`.
-    let mut changed: Vec<LivenessUpdate<'_>> = Vec::new();
-    let mut refreshed: Vec<LivenessUpdate<'_>> = Vec::new();
+    let mut transitions: Vec<LivenessUpdate<'_>> = Vec::new();
+    let mut refreshes: Vec<LivenessUpdate<'_>> = Vec::new();
     for (name, cluster) in &informer.clusters {
         let Some(revision) = informer.cluster_revisions.get(name) else { continue };
-        let previous = cluster.state();
+        let old_state = cluster.state();
         let silence = context.liveness.time_since_heartbeat(name);
         // Heartbeats are recorded by name. Until this Cluster's agent has reported, any heartbeat belongs to an earlier
         // Cluster of the same name.
         let has_agent =
             cluster.status.as_ref().is_some_and(|status| !status.instance.is_empty() || !status.platform.is_empty());
-        let silence = if has_agent || previous != ClusterState::Pending { silence } else { None };
-        let leaving = cluster.metadata.deletion_timestamp.is_some();
-        let state = if leaving { ClusterState::Leaving } else { liveness::state(previous, silence, leading) };
+        let silence = if has_agent || old_state != ClusterState::Pending { silence } else { None };
+        let is_leaving = cluster.metadata.deletion_timestamp.is_some();
+        let state =
+            if is_leaving { ClusterState::Leaving } else { liveness::state(old_state, silence, time_as_leader) };
         let update = LivenessUpdate { cluster, revision: *revision, state, silence };
         let last_seen = cluster.status.as_ref().and_then(|s| s.last_seen);
         let is_alive = silence.is_some_and(|silence| silence < liveness::SUSPECT_AFTER);
         let is_observed =
             cluster.status.as_ref().is_some_and(|status| status.observed_generation == cluster.metadata.generation);
-        if state != previous || !is_observed {
-            changed.push(update);
+        if state != old_state || !is_observed {
+            transitions.push(update);
         } else if is_alive
             && last_seen.is_none_or(|last_seen| now.duration_since(last_seen).unsigned_abs() >= LAST_SEEN_INTERVAL)
         {
-            refreshed.push(update);
+            refreshes.push(update);
         }
     }
 
     // Refresh only the oldest on each tick, so that the whole fleet is not written together.
-    refreshed.sort_by_key(|update| update.cluster.status.as_ref().and_then(|s| s.last_seen));
-    refreshed.truncate((informer.clusters.len() / LAST_SEEN_SPREAD).max(STATUS_BATCH));
+    refreshes.sort_by_key(|update| update.cluster.status.as_ref().and_then(|s| s.last_seen));
+    refreshes.truncate((informer.clusters.len() / LAST_SEEN_SPREAD).max(STATUS_BATCH));
 
     // Write in batches. A permanent failure of a single cluster is reported and does not stop the others.
-    let mut batches: VecDeque<_> = changed.chunks(TRANSITION_BATCH).chain(refreshed.chunks(STATUS_BATCH)).collect();
+    let mut batches: VecDeque<_> = transitions.chunks(TRANSITION_BATCH).chain(refreshes.chunks(STATUS_BATCH)).collect();
     while let Some(batch) = batches.pop_front() {
         match (write_batch(context, batch, now).await, batch) {
-            (outcome, [only]) => {
-                failures.isolate(context, QueueItem::Cluster(only.cluster.metadata.name.clone()), outcome).await?;
+            (outcome, [single_update]) => {
+                failures
+                    .isolate(context, QueueItem::Cluster(single_update.cluster.metadata.name.clone()), outcome)
+                    .await?;
             }
             // Halve a batch that is too large: clusters with thousands of nodes do not fit into one transaction
             // together.
@@ -201,18 +204,17 @@ pub(super) async fn reconcile(
     if !cluster.spec.revoked_nodes.is_empty() {
         return revoke_nodes(context, cluster, *revision).await;
     }
-    let Some(since) = cluster.metadata.deletion_timestamp else { return Ok(()) };
+    let Some(deleted_at) = cluster.metadata.deletion_timestamp else { return Ok(()) };
 
     // Give the agent until the deadline to clean up. Send the request first: if its caches stay in use past the
     // deadline, the agent can then still finish after it has been cut off.
-    let waited = context.clock.now().duration_since(since).unsigned_abs();
+    let waited = context.clock.now().duration_since(deleted_at).unsigned_abs();
     let is_cleaned_up = request_cleanup(context, informer, cluster).await?;
     if waited < LEAVE_TIMEOUT && (may_still_clean(informer, name, cluster) || !is_cleaned_up) {
         return Ok(());
     }
     // The Cluster stays until the owners of its other finalizers have removed them.
-    let others: Vec<&String> = cluster.metadata.finalizers.iter().filter(|f| *f != CLUSTER_FINALIZER).collect();
-    if !others.is_empty() {
+    if cluster.metadata.finalizers.iter().any(|finalizer| finalizer != CLUSTER_FINALIZER) {
         return Ok(());
     }
 
@@ -220,10 +222,11 @@ pub(super) async fn reconcile(
     // as work.
     let revision = *revision;
     let key = cluster.key();
-    let operations = informer.assignments.keys().chain(informer.reports.keys()).filter(|(cluster, _)| cluster == name);
-    let operations = operations.map(|(_, id)| id.clone());
+    let operation_ids =
+        informer.assignments.keys().chain(informer.reports.keys()).filter(|(cluster, _)| cluster == name);
+    let operation_ids = operation_ids.map(|(_, id)| id.clone());
     let remaining_ids: BTreeSet<String> =
-        informer.dataset_work.in_cluster(name).map(str::to_owned).chain(operations).collect();
+        informer.dataset_work.in_cluster(name).map(str::to_owned).chain(operation_ids).collect();
     let remaining_ids = Vec::from_iter(remaining_ids);
     let has_work = !remaining_ids.iter().all(|id| id.starts_with("leave/"));
     if !is_cleaned_up || has_work {
@@ -291,26 +294,26 @@ async fn revoke(
 /// Replaces entries of `spec.revokedNodes` with revocations, in one transaction.
 async fn revoke_nodes(context: &PlannerContext, cluster: &Cluster, revision: Revision) -> Result<(), ObjectError> {
     let mut change = Change::default();
-    let mut next = cluster.clone();
-    let mut nodes = Vec::new();
-    for (node, &requested) in cluster.spec.revoked_nodes.iter().take(REVOKE_BATCH) {
-        next.spec.revoked_nodes.remove(node);
+    let mut updated_cluster = cluster.clone();
+    let mut revoked_nodes = Vec::new();
+    for (node, &requested_at) in cluster.spec.revoked_nodes.iter().take(REVOKE_BATCH) {
+        updated_cluster.spec.revoked_nodes.remove(node);
         let identity = Identity::Node { cluster: cluster.metadata.name.clone(), name: node.clone() };
         let key = revocations::revocation_key(&identity);
         let stored = context.objects.store.get(&key, Consistency::Linearizable).await;
         let stored = stored.map_err(|source| ObjectError::Store { key, source })?;
         // Skip a request that an earlier revocation has already fulfilled.
-        if stored.is_some_and(|kv| NodeRevocation::fulfils(&kv.value, requested)) {
+        if stored.is_some_and(|kv| NodeRevocation::fulfils(&kv.value, requested_at)) {
             continue;
         }
-        let encode = |before| NodeRevocation { before, requested: Some(requested) }.to_bytes();
+        let encode = |before| NodeRevocation { before, requested: Some(requested_at) }.to_bytes();
         revoke(context, &mut change, &identity, encode).await?;
-        nodes.push(node);
+        revoked_nodes.push(node);
     }
-    next.metadata.generation += 1;
-    change.put(context, &next, Some(revision))?;
+    updated_cluster.metadata.generation += 1;
+    change.put(context, &updated_cluster, Some(revision))?;
     if change.commit(context).await? {
-        for node in nodes {
+        for node in revoked_nodes {
             info!(cluster = cluster.metadata.name, node, "a node's certificates are revoked");
         }
     }
@@ -351,12 +354,12 @@ fn may_still_clean(informer: &InformerCache, name: &str, cluster: &Cluster) -> b
     }
     // Waiting is enough: the dataset controller unassigns caches once the cluster is Leaving, and migrations end on
     // their own.
-    let assigned = |id: &str| informer.dataset_work.get(name, id).is_some_and(|piece| piece.assigned.is_some());
+    let is_assigned = |id: &str| informer.dataset_work.get(name, id).is_some_and(|piece| piece.assigned.is_some());
     let has_work = |((assignee, _), work): (&NamespacedName, &Revisioned<Work>)| {
         assignee == name && !matches!(work.value, Work::Leave(_))
     };
     let only_reads = |id: &str| matches!(id.split_once('/'), Some(("scan" | "contents" | "digests", _)));
-    let busy = informer.assignments.iter().any(has_work)
-        || informer.dataset_work.in_cluster(name).any(|id| !only_reads(id) && assigned(id));
-    busy || status.used_bytes > 0 || status.state != ClusterState::Leaving
+    let is_busy = informer.assignments.iter().any(has_work)
+        || informer.dataset_work.in_cluster(name).any(|id| !only_reads(id) && is_assigned(id));
+    is_busy || status.used_bytes > 0 || status.state != ClusterState::Leaving
 }

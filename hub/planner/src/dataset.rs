@@ -59,28 +59,29 @@ pub(super) async fn reconcile(
     names.sort_unstable();
     let keys: Vec<String> = names.iter().map(DatasetName::key).collect();
     let prefix = Dataset::INFO.prefix();
-    let mut done = Vec::new();
-    let mut failed = Vec::new();
+    let mut successes = Vec::new();
+    let mut permanent_errors = Vec::new();
     let mut start = 0;
     while start < keys.len() {
-        let (mut stored, count) = gather::read_up_to(&context.objects, &prefix, &keys[start..], PAGE_BYTES).await?;
-        let batch = names.iter().zip(&keys).skip(start).take(count);
+        let (mut stored_datasets, batch_size) =
+            gather::read_up_to(&context.objects, &prefix, &keys[start..], PAGE_BYTES).await?;
+        let batch = names.iter().zip(&keys).skip(start).take(batch_size);
         let plans: Vec<_> =
-            batch.map(|(name, key)| reconcile_one(context, informer, name, stored.remove(key))).collect();
+            batch.map(|(name, key)| reconcile_one(context, informer, name, stored_datasets.remove(key))).collect();
         let mut outcomes = futures::stream::iter(plans).buffer_unordered(CONCURRENCY);
         while let Some((name, outcome)) = outcomes.next().await {
             match outcome {
-                Ok(outcome) => done.push((name.clone(), outcome)),
-                Err(error) if error.is_permanent() => failed.push((name.clone(), error)),
+                Ok(outcome) => successes.push((name.clone(), outcome)),
+                Err(error) if error.is_permanent() => permanent_errors.push((name.clone(), error)),
                 Err(error) => return Err(error),
             }
         }
-        start += count;
+        start += batch_size;
     }
-    for (name, error) in failed {
+    for (name, error) in permanent_errors {
         failures.isolate(context, QueueItem::Dataset(name), Err(error)).await?;
     }
-    Ok(done)
+    Ok(successes)
 }
 
 /// Plans a dataset from its `stored` value, or cleans up after it if that is `None`. Returns the name with the outcome,
@@ -133,47 +134,47 @@ async fn plan(
     name: &DatasetName,
     Stored { object: mut dataset, revision }: Stored<Dataset>,
 ) -> Result<Outcome, ObjectError> {
-    let mut next = decide(context, informer, &informer.registry, name, &dataset);
-    let leaving = dataset.status.iter().chain([&next.status]).flat_map(dataset_controller::leaving);
-    let places: Vec<_> = leaving.filter_map(DatasetCopy::place).collect();
+    let mut dataset_plan = decide(context, informer, &informer.registry, name, &dataset);
+    let leaving_copies = dataset.status.iter().chain([&dataset_plan.status]).flat_map(dataset_controller::leaving);
+    let places: Vec<_> = leaving_copies.filter_map(DatasetCopy::place).collect();
     if !places.is_empty() {
         // Copies are about to be removed. Load the sources and copies near their locations and decide again, so that
         // the model can check for overlaps.
-        next = decide(context, informer, &registry::around(context, informer, places).await?, name, &dataset);
+        dataset_plan = decide(context, informer, &registry::around(context, informer, places).await?, name, &dataset);
     }
 
     // Complete the plan with what CopyRules and Quotas require, and write the status if it has changed.
-    Box::pin(registry::note_mirrored_source(context, informer, &dataset, &mut next.status)).await?;
+    Box::pin(registry::note_mirrored_source(context, informer, &dataset, &mut dataset_plan.status)).await?;
     let mut change = Change::default();
-    protection::apply(context, informer, (name, &dataset), &mut next.status, &mut change).await?;
-    quotas::limit_caches(informer, name, &dataset, &mut next);
-    record_engine_exit(context, &mut change, &dataset, &next.status)?;
-    let has_status_changed = dataset.status.as_ref().unwrap_or(&DatasetStatus::default()) != &next.status;
+    protection::apply(context, informer, (name, &dataset), &mut dataset_plan.status, &mut change).await?;
+    quotas::limit_caches(informer, name, &dataset, &mut dataset_plan);
+    record_engine_exit(context, &mut change, &dataset, &dataset_plan.status)?;
+    let has_status_changed = dataset.status.as_ref().unwrap_or(&DatasetStatus::default()) != &dataset_plan.status;
     if has_status_changed {
-        dataset.status = Some(next.status.clone());
+        dataset.status = Some(dataset_plan.status.clone());
         change.put(context, &dataset, Some(revision))?;
     } else {
         change.require_revision(dataset.key(), Some(revision));
     }
 
     // Write the new and changed assignments, and remove those that the plan no longer has.
-    let mut desired: HashSet<(&str, String)> = HashSet::new();
-    for (cluster, work) in &next.assignments {
+    let mut desired_work: HashSet<(&str, String)> = HashSet::new();
+    for (cluster, work) in &dataset_plan.assignments {
         let id = work.0.id();
         let work = lending::for_cluster(&informer.loans, cluster, &work.0);
         let assigned = informer.dataset_work.get(cluster, &id).and_then(|piece| piece.assigned.as_ref());
         if assigned.is_none_or(|assigned| !informer.dataset_work.is(assigned, &work)) {
             change.put_work(cluster, &work, assigned.map(|assigned| assigned.revision))?;
         }
-        desired.insert((cluster, id));
+        desired_work.insert((cluster, id));
     }
     // Keep the assignments that are still writing a copy's description, although later plans do not list them.
-    desired.extend(dataset_controller::copies::descriptions::being_written(&next.status));
-    retire_work(&mut change, informer, name, desired)?;
+    desired_work.extend(dataset_controller::copies::descriptions::being_written(&dataset_plan.status));
+    retire_work(&mut change, informer, name, desired_work)?;
 
     // Update the status of the dataset's mounts and runtimes.
     for mount in informer.mounts_of(name) {
-        if let Some(status) = next.mounts.get(&mount.value.metadata.name) {
+        if let Some(status) = dataset_plan.mounts.get(&mount.value.metadata.name) {
             put_mount(context, &mut change, mount, status.clone())?;
         }
     }
@@ -182,13 +183,13 @@ async fn plan(
     // Commit, and then write the CacheLocations separately.
     match change.commit_for(context, name.key(), Some(revision)).await {
         Ok(is_committed) => {
-            let wrote_all = write_cache_locations(context, informer, name, next.cache_locations).await?;
+            let wrote_all = write_cache_locations(context, informer, name, dataset_plan.cache_locations).await?;
             Ok(Outcome { was_written: has_status_changed && is_committed, is_unfinished: !wrote_all })
         }
         // An assignment that cannot be stored does not keep the other clusters from getting theirs, so still write the
         // locations.
         Err(error) if error.is_permanent() => {
-            write_cache_locations(context, informer, name, next.cache_locations).await.and(Err(error))
+            write_cache_locations(context, informer, name, dataset_plan.cache_locations).await.and(Err(error))
         }
         Err(error) => Err(error),
     }
@@ -227,33 +228,37 @@ async fn write_cache_locations(
 ) -> Result<bool, ObjectError> {
     let wanted_names: BTreeSet<String> = locations.iter().map(|location| location.metadata.name.clone()).collect();
     let is_changed = |location: &CacheLocation| {
-        let known = informer.locations.get(name, &location.spec.cluster);
-        known.is_none_or(|known| !informer.locations.has_status(known, location.status.as_ref()))
+        let cached = informer.locations.get(name, &location.spec.cluster);
+        cached.is_none_or(|cached| !informer.locations.has_status(cached, location.status.as_ref()))
     };
-    let mut changed: Vec<CacheLocation> = locations.into_iter().filter(is_changed).collect();
-    let wrote_all = changed.len() <= LOCATION_BATCH;
-    changed.truncate(LOCATION_BATCH);
-    changed.sort_by(|one, other| one.metadata.name.cmp(&other.metadata.name));
+    let mut changed_locations: Vec<CacheLocation> = locations.into_iter().filter(is_changed).collect();
+    let wrote_all = changed_locations.len() <= LOCATION_BATCH;
+    changed_locations.truncate(LOCATION_BATCH);
+    changed_locations.sort_by(|one, other| one.metadata.name.cmp(&other.metadata.name));
 
     // Read the stored objects, whose metadata is kept. Skip any that turns out to be up to date.
-    let is_known = |location: &&CacheLocation| informer.locations.get(name, &location.spec.cluster).is_some();
-    let keys: Vec<String> = changed.iter().filter(is_known).map(Resource::key).collect();
-    let stored = gather::read(&context.objects, &CacheLocation::INFO.prefix(), &keys).await?;
+    let is_cached = |location: &&CacheLocation| informer.locations.get(name, &location.spec.cluster).is_some();
+    let keys: Vec<String> = changed_locations.iter().filter(is_cached).map(Resource::key).collect();
+    let stored_locations = gather::read(&context.objects, &CacheLocation::INFO.prefix(), &keys).await?;
     let mut change = Change::default();
-    for mut location in changed {
-        let known = stored.get(&location.key()).map(|kv| context.objects.decode::<CacheLocation>(kv)).transpose()?;
-        if known.as_ref().is_some_and(|known| informer.locations.have_same_status(&known.object, &location)) {
+    for mut location in changed_locations {
+        let old_location =
+            stored_locations.get(&location.key()).map(|kv| context.objects.decode::<CacheLocation>(kv)).transpose()?;
+        if old_location
+            .as_ref()
+            .is_some_and(|old_location| informer.locations.have_same_status(&old_location.object, &location))
+        {
             continue;
         }
-        match &known {
-            Some(known) => location.metadata = known.object.metadata.clone(),
+        match &old_location {
+            Some(old_location) => location.metadata = old_location.object.metadata.clone(),
             None => {
                 location.metadata.uid = fresh_uid();
                 location.metadata.generation = 1;
                 location.metadata.creation_timestamp = Some(context.clock.now());
             }
         }
-        change.put(context, &location, known.map(|known| known.revision))?;
+        change.put(context, &location, old_location.map(|old_location| old_location.revision))?;
     }
     retire_locations(&mut change, informer, name, &wanted_names);
     change.commit_without_owner(context).await?;
@@ -282,17 +287,20 @@ pub(super) fn decide(
         .collect();
 
     // Sort the dataset's unfinished migrations into the lists that the model takes.
-    let running = informer.migrations_of(name);
+    let unfinished_migrations = informer.migrations_of(name);
     // `migrations` make a new copy, and `syncs` work on an existing one. Dry runs count as neither.
     let [migrations, syncs] = [true, false].map(|makes_new_copy| {
-        let chosen =
-            running.iter().filter(|m| !m.spec.common.dry_run && m.spec.mode.makes_new_copy() == makes_new_copy);
-        chosen.map(|m| m.metadata.name.clone()).collect::<Vec<_>>()
+        let matching_operations = unfinished_migrations.iter().filter(|operation| {
+            !operation.spec.common.dry_run && operation.spec.mode.makes_new_copy() == makes_new_copy
+        });
+        matching_operations.map(|operation| operation.metadata.name.clone()).collect::<Vec<_>>()
     });
-    let active = running.iter().filter(|m| dataset_controller::hold::is_active(m));
-    let active: Vec<&str> = active.map(|m| m.metadata.uid.as_str()).collect();
-    let paused = running.iter().filter(|m| m.phase() == OperationPhase::Paused);
-    let mounts: Vec<&DatasetMount> = informer.mounts_of(name).map(|at| &at.value).collect();
+    let active_operations =
+        unfinished_migrations.iter().filter(|operation| dataset_controller::hold::is_active(operation));
+    let active_uids: Vec<&str> = active_operations.map(|operation| operation.metadata.uid.as_str()).collect();
+    let paused_operations =
+        unfinished_migrations.iter().filter(|operation| operation.phase() == OperationPhase::Paused);
+    let mounts: Vec<&DatasetMount> = informer.mounts_of(name).map(|mount| &mount.value).collect();
     dataset_controller::plan(&Inputs {
         dataset,
         storages: &informer.storages,
@@ -301,9 +309,9 @@ pub(super) fn decide(
         reports: &reports,
         migrations: &migrations,
         syncs: &syncs,
-        followers: &running.iter().copied().filter(|operation| operation.follows()).collect::<Vec<_>>(),
-        active: &active,
-        paused: &paused.map(|m| m.metadata.uid.as_str()).collect::<Vec<_>>(),
+        followers: &unfinished_migrations.iter().copied().filter(|operation| operation.follows()).collect::<Vec<_>>(),
+        active: &active_uids,
+        paused: &paused_operations.map(|operation| operation.metadata.uid.as_str()).collect::<Vec<_>>(),
         mounts: &mounts,
         jobs: &job_inputs(informer, name, dataset),
         runtimes: &informer.runtimes.of(name).map(|cached| &cached.runtime).collect::<Vec<_>>(),
@@ -316,21 +324,21 @@ pub(super) fn decide(
 /// Lists the versions of `dataset` that unfinished jobs have pinned as their inputs. If a job's pods mount the pinned
 /// version, its entry also names their cluster.
 fn job_inputs<'a>(informer: &'a InformerCache, name: &DatasetName, dataset: &Dataset) -> Vec<JobInput<'a>> {
-    let mut pinned = Vec::new();
+    let mut pinned_inputs = Vec::new();
     for job in informer.operations.unfinished_on::<DataProcess>(name) {
         let has_pinned_pods = |work: &Work| match work.underlying() {
             Work::Process(process) => process.directory.is_empty() && !process.versions.is_empty(),
             _ => false,
         };
-        let pods_in = informer
+        let pod_cluster = informer
             .work_of(&job.metadata.uid)
             .find(|assigned| has_pinned_pods(assigned.work))
             .map(|assigned| assigned.cluster);
         let inputs =
             job.status.iter().flat_map(|status| &status.inputs).filter(|input| input.uid == dataset.metadata.uid);
-        pinned.extend(inputs.map(|input| JobInput { version: input.version, pods_in }));
+        pinned_inputs.extend(inputs.map(|input| JobInput { version: input.version, pods_in: pod_cluster }));
     }
-    pinned
+    pinned_inputs
 }
 
 /// Adds a write for each runtime object of the dataset (such as an AlluxioRuntime) whose status has changed. `dataset`

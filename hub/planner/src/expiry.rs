@@ -27,7 +27,7 @@ pub(super) async fn apply(
 ) -> Result<Option<Timestamp>, ObjectError> {
     let now = context.clock.now();
     let clusters = &informer.clusters;
-    let leading_since = informer.leading_since.and_then(|at| now.checked_sub(at.elapsed()).ok()).unwrap_or(now);
+    let leading_since = informer.leading_since.and_then(|time| now.checked_sub(time.elapsed()).ok()).unwrap_or(now);
     let deletion_time = context.clock.for_deletions();
     let mut inputs = Inputs { placement, clusters, last_active: None, mount: None, leading_since, now, deletion_time };
     // Read usage records only when a timer has run out, because every change of a cluster reconciles all Placements.
@@ -36,7 +36,7 @@ pub(super) async fn apply(
         placement.status.as_ref().and_then(|status| status.expires_at),
     ];
     let may_become_idle = placement.spec.expire_after_idle.is_some() && !placement.is_expired();
-    if may_become_idle && timers.into_iter().flatten().any(|at| at <= now) {
+    if may_become_idle && timers.into_iter().flatten().any(|time| time <= now) {
         let (namespace, _) = key;
         let names = informer.datasets.chosen(namespace, &placement.spec.datasets).names();
         let datasets: BTreeSet<&str> = names.iter().map(DatasetName::name).collect();
@@ -56,12 +56,13 @@ pub(super) async fn apply(
             datasets.iter().map(|dataset| usage::prefix_of(namespace, dataset)).collect()
         };
         for prefix in prefixes {
-            let listed = visit_all(&*context.objects.store, &prefix, Consistency::Stale, |page| {
+            let listing = visit_all(&*context.objects.store, &prefix, Consistency::Stale, |page| {
                 let records = page.iter().filter_map(|kv| Usage::from_bytes(&kv.value));
-                let placed = records.filter(|usage| is_placed(&usage.dataset, &usage.cluster));
-                inputs.last_active = placed.filter_map(|usage| usage.last_active()).chain(inputs.last_active).max();
+                let placed_records = records.filter(|usage| is_placed(&usage.dataset, &usage.cluster));
+                inputs.last_active =
+                    placed_records.filter_map(|usage| usage.last_active()).chain(inputs.last_active).max();
             });
-            listed.await.map_err(|source| ObjectError::Store { key: prefix.clone(), source })?;
+            listing.await.map_err(|source| ObjectError::Store { key: prefix.clone(), source })?;
         }
     }
     Ok(expiry::apply(&inputs, status))

@@ -25,40 +25,42 @@ pub(super) async fn read_up_to(
     keys: &[String],
     max_bytes: usize,
 ) -> Result<(HashMap<String, KeyValue>, usize), ObjectError> {
-    let mut bytes = 0;
-    let failed = |key: &str, source: StoreError| ObjectError::Store { key: key.to_owned(), source };
-    let mut found = HashMap::new();
-    let mut rest = keys;
+    let mut bytes_read = 0;
+    let store_error = |key: &str, source: StoreError| ObjectError::Store { key: key.to_owned(), source };
+    let mut values = HashMap::new();
+    let mut remaining_keys = keys;
     let mut are_adjacent = true;
-    while let Some((first, others)) = rest.split_first()
-        && bytes < max_bytes
+    while let Some((next_key, later_keys)) = remaining_keys.split_first()
+        && bytes_read < max_bytes
     {
-        rest = others;
-        let kv = objects.store.get(first, Consistency::Stale).await.map_err(|source| failed(first, source))?;
-        bytes += kv.as_ref().map_or(0, |kv| kv.value.len());
-        found.extend(kv.map(|kv| (first.clone(), kv)));
-        if rest.is_empty() || !are_adjacent {
+        remaining_keys = later_keys;
+        let kv =
+            objects.store.get(next_key, Consistency::Stale).await.map_err(|source| store_error(next_key, source))?;
+        bytes_read += kv.as_ref().map_or(0, |kv| kv.value.len());
+        values.extend(kv.map(|kv| (next_key.clone(), kv)));
+        if remaining_keys.is_empty() || !are_adjacent {
             continue;
         }
         // The next keys probably follow this one in the store, so try to read them with one list call.
         let request = ListRequest {
             prefix: prefix.to_owned(),
-            after: Some(first.clone()),
+            after: Some(next_key.clone()),
             consistency: Consistency::Stale,
-            ..ListRequest::page(rest.len())
+            ..ListRequest::page(remaining_keys.len())
         };
-        let page = objects.store.list(request).await.map_err(|source| failed(prefix, source))?;
+        let page = objects.store.list(request).await.map_err(|source| store_error(prefix, source))?;
         let listed_count = page.items.len();
         let last_listed = if page.more { page.items.last().map(|kv| kv.key.clone()) } else { None };
-        let found_before = found.len();
-        for kv in page.items.into_iter().filter(|kv| rest.binary_search(&kv.key).is_ok()) {
-            bytes += kv.value.len();
-            found.insert(kv.key.clone(), kv);
+        let count_before = values.len();
+        for kv in page.items.into_iter().filter(|kv| remaining_keys.binary_search(&kv.key).is_ok()) {
+            bytes_read += kv.value.len();
+            values.insert(kv.key.clone(), kv);
         }
         // Stop listing once less than half of a page was wanted; single reads are then cheaper.
-        are_adjacent = (found.len() - found_before) * 2 >= listed_count;
+        are_adjacent = (values.len() - count_before) * 2 >= listed_count;
         // The page has covered all keys up to its last one, or all remaining keys if it was the last page.
-        rest = last_listed.map_or(&[], |last_listed| &rest[rest.partition_point(|key| *key <= last_listed)..]);
+        remaining_keys = last_listed
+            .map_or(&[], |last_listed| &remaining_keys[remaining_keys.partition_point(|key| *key <= last_listed)..]);
     }
-    Ok((found, keys.len() - rest.len()))
+    Ok((values, keys.len() - remaining_keys.len()))
 }

@@ -429,7 +429,7 @@ impl InformerCache {
         if let Some((cluster, id)) = split_assignment_key(key) {
             self.dataset_work.unassign(cluster, id);
             let key = (cluster.to_owned(), id.to_owned());
-            if let Some(owner) = self.assignments.remove(&key).and_then(|at| owner_of(&at.value)) {
+            if let Some(owner) = self.assignments.remove(&key).and_then(|assignment| owner_of(&assignment.value)) {
                 self.work_by_owner.remove(&(owner, key));
             }
             self.work_queue.cluster(cluster);
@@ -443,7 +443,7 @@ impl InformerCache {
         }
 
         // Any other key belongs to an object, whose kind the key's prefix shows.
-        let in_namespace = |prefix: String| {
+        let namespaced_name_under = |prefix: String| {
             key.strip_prefix(&prefix)?.split_once('/').map(|(ns, name)| (ns.to_owned(), name.to_owned()))
         };
         if let Some(name) = DatasetName::of_key(key) {
@@ -456,10 +456,10 @@ impl InformerCache {
             self.count_for_rules(&name, None, has_new_labels);
             self.work_queue.dataset(name);
         } else if let Some((operation, _)) = self.operations.parse_key(key) {
-            if let Some(deleted) = self.operations.remove(&operation) {
-                self.enqueue_operation(&operation, &deleted);
+            if let Some(removed_operation) = self.operations.remove(&operation) {
+                self.enqueue_operation(&operation, &removed_operation);
                 // The operation's assignments may outlive it, and can then be found only by its uid.
-                self.work_queue.orphans.insert(deleted.object.meta().uid.clone());
+                self.work_queue.orphans.insert(removed_operation.object.meta().uid.clone());
             }
         } else if let Some(runtime) = Runtimes::parse_key(key) {
             self.runtimes.remove(&runtime);
@@ -468,17 +468,17 @@ impl InformerCache {
             self.repositories.remove(name);
             self.refresh_loans();
             self.work_queue.repositories.insert(name.to_owned());
-        } else if let Some(object_key) = in_namespace(DatasetMount::INFO.prefix()) {
-            if let Some(gone) = self.mounts.remove(&object_key) {
-                self.work_queue.dataset(DatasetName::new(&object_key.0, &gone.value.spec.dataset));
+        } else if let Some(object_key) = namespaced_name_under(DatasetMount::INFO.prefix()) {
+            if let Some(removed_object) = self.mounts.remove(&object_key) {
+                self.work_queue.dataset(DatasetName::new(&object_key.0, &removed_object.value.spec.dataset));
             }
-        } else if let Some(object_key) = in_namespace(Placement::INFO.prefix()) {
+        } else if let Some(object_key) = namespaced_name_under(Placement::INFO.prefix()) {
             self.decisions.remove(&object_key);
             self.cache_checks.remove(&object_key);
-            if let Some(gone) = self.placements.remove(&object_key) {
-                self.enqueue_selected(&object_key.0, [&gone.value.spec]);
+            if let Some(removed_object) = self.placements.remove(&object_key) {
+                self.enqueue_selected(&object_key.0, [&removed_object.value.spec]);
             }
-        } else if let Some(object_key) = in_namespace(CopyRule::INFO.prefix()) {
+        } else if let Some(object_key) = namespaced_name_under(CopyRule::INFO.prefix()) {
             self.remove_rule(&object_key);
         } else if let Some(key) = key.strip_prefix(&CacheLocation::INFO.prefix()) {
             if let Some(dataset) = self.locations.remove(key) {

@@ -139,20 +139,25 @@ async fn lead(context: &PlannerContext, mut informer: InformerCache, mut watch: 
     let mut tick = tokio::time::interval(TICK);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     informer.enqueue_all();
-    let leading = Instant::now();
+    let leading_since = Instant::now();
     let mut failures = Failures::default();
-    let mut backlog = informer.work_queue.backlog_len();
+    let mut initial_backlog_len = informer.work_queue.backlog_len();
     let mut last_tick = context.clock.now();
     loop {
         let started = Instant::now();
-        let on_backlog = reconcile(context, &mut informer, &mut failures).await?;
-        if backlog > 0 && informer.work_queue.backlog_len() == 0 {
-            info!(datasets = std::mem::take(&mut backlog), took = ?leading.elapsed(), "all datasets were reconciled");
+        let backlog_time = reconcile(context, &mut informer, &mut failures).await?;
+        if initial_backlog_len > 0 && informer.work_queue.backlog_len() == 0 {
+            info!(
+                datasets = std::mem::take(&mut initial_backlog_len),
+                took = ?leading_since.elapsed(),
+                "all datasets were reconciled"
+            );
         }
         // Before the next round, collect events for as long as this round took. At most half the time then goes into
         // plans that new events make obsolete. Time spent on the backlog is left out, because waiting would save none
         // of that work.
-        let debounce_end = tokio::time::Instant::now() + started.elapsed().saturating_sub(on_backlog).min(MAX_DEBOUNCE);
+        let debounce_end =
+            tokio::time::Instant::now() + started.elapsed().saturating_sub(backlog_time).min(MAX_DEBOUNCE);
         tokio::select! {
             biased;
             // Ticks come first, so that a constant event stream cannot starve liveness checks.
@@ -160,11 +165,12 @@ async fn lead(context: &PlannerContext, mut informer: InformerCache, mut watch: 
                 // When rounds take over a second, a tick is always due. Apply events here too, or every plan would be
                 // stale and conflict forever.
                 catch_up(context, &mut informer, &mut watch, debounce_end).await?;
-                cluster::update_liveness(context, &informer, &mut failures, leading.elapsed()).await?;
+                cluster::update_liveness(context, &informer, &mut failures, leading_since.elapsed()).await?;
                 // If the clock was set back, replan everything. Work that was scheduled by the wrong time would
                 // otherwise wait until the clock reaches that time again.
                 let now = context.clock.now();
-                let was_set_back = std::mem::replace(&mut last_tick, now).duration_since(now).as_mins() > 0;
+                let was_set_back = last_tick.duration_since(now).as_mins() > 0;
+                last_tick = now;
                 if context.needs_resync.swap(false, Ordering::Relaxed) || was_set_back {
                     informer.enqueue_all();
                 }
@@ -177,7 +183,7 @@ async fn lead(context: &PlannerContext, mut informer: InformerCache, mut watch: 
                 operations::expire(context, &informer).await?;
                 // Count the interval from the end of this tick, so that slow ticks cannot starve events. A new leader
                 // ticks faster: the interval is a quarter of its time in office, up to `TICK`.
-                tick.reset_after((leading.elapsed() / 4).clamp(FIRST_TICK, TICK));
+                tick.reset_after((leading_since.elapsed() / 4).clamp(FIRST_TICK, TICK));
             }
             events = watch.next() => {
                 for event in &events.map_err(watching)? {
@@ -230,34 +236,7 @@ async fn reconcile(
         failures.isolate(context, QueueItem::Repository(name), outcome).await?;
     }
     informer.enqueue_for_rules(context.clock.now());
-    // Datasets get only a slice of time, so that a long queue does not keep new events from being applied.
-    let started = Instant::now();
-    let mut requeue = Vec::new();
-    let mut on_backlog = Duration::ZERO;
-    while started.elapsed() < TIME_SLICE {
-        let batch_started = Instant::now();
-        let backlog = informer.work_queue.backlog_len();
-        let names = informer.work_queue.take_datasets(DATASETS);
-        if names.is_empty() {
-            break;
-        }
-        let is_backlog = informer.work_queue.backlog_len() < backlog;
-        for (name, outcome) in dataset::reconcile(context, informer, failures, names).await? {
-            if outcome.is_unfinished {
-                requeue.push(name);
-            } else if outcome.was_written && is_backlog {
-                informer.work_queue.expect_own_write(name);
-            }
-        }
-        if is_backlog {
-            on_backlog += batch_started.elapsed();
-        }
-    }
-    // Queue the unfinished datasets only after the loop, because they cannot continue before the informer cache has
-    // seen their writes.
-    for name in requeue {
-        informer.work_queue.dataset(name);
-    }
+    let backlog_time = reconcile_datasets(context, informer, failures).await?;
 
     // Finish with the objects whose status sums up datasets and their work.
     for key in informer.work_queue.take_rules() {
@@ -272,14 +251,51 @@ async fn reconcile(
         let outcome = cluster::reconcile(context, informer, &name).await;
         failures.isolate(context, QueueItem::Cluster(name), outcome).await?;
     }
-    Ok(on_backlog)
+    Ok(backlog_time)
+}
+
+/// Reconciles queued datasets for about `TIME_SLICE`. Returns the time spent on low-priority datasets.
+async fn reconcile_datasets(
+    context: &PlannerContext,
+    informer: &mut InformerCache,
+    failures: &mut Failures,
+) -> Result<Duration, ObjectError> {
+    // Datasets get only a slice of time, so that a long queue does not keep new events from being applied.
+    let started = Instant::now();
+    let mut unfinished_datasets = Vec::new();
+    let mut backlog_time = Duration::ZERO;
+    while started.elapsed() < TIME_SLICE {
+        let batch_started = Instant::now();
+        let old_backlog_len = informer.work_queue.backlog_len();
+        let names = informer.work_queue.take_datasets(DATASETS);
+        if names.is_empty() {
+            break;
+        }
+        let is_backlog = informer.work_queue.backlog_len() < old_backlog_len;
+        for (name, outcome) in dataset::reconcile(context, informer, failures, names).await? {
+            if outcome.is_unfinished {
+                unfinished_datasets.push(name);
+            } else if outcome.was_written && is_backlog {
+                informer.work_queue.expect_own_write(name);
+            }
+        }
+        if is_backlog {
+            backlog_time += batch_started.elapsed();
+        }
+    }
+    // Queue the unfinished datasets only after the loop, because they cannot continue before the informer cache has
+    // seen their writes.
+    for name in unfinished_datasets {
+        informer.work_queue.dataset(name);
+    }
+    Ok(backlog_time)
 }
 
 /// Periodically collects garbage and refreshes quota usage. Runs concurrently with planning because it may scan
 /// millions of objects.
 async fn housekeeping(context: &PlannerContext) -> Infallible {
     let mut pause = GC_INTERVAL;
-    let mut previous = Duration::ZERO;
+    let mut previous_duration = Duration::ZERO;
     loop {
         tokio::time::sleep(pause).await;
         let started = Instant::now();
@@ -291,8 +307,8 @@ async fn housekeeping(context: &PlannerContext) -> Infallible {
         }
         // Pause for 100 times as long as a pass takes, so that scanning uses about 1% of the time. Go by the faster of
         // the last two passes, because one slow pass may only have waited for the store.
-        let elapsed = started.elapsed();
-        pause = GC_INTERVAL.max(elapsed.min(previous) * 100);
-        previous = elapsed;
+        let pass_duration = started.elapsed();
+        pause = GC_INTERVAL.max(pass_duration.min(previous_duration) * 100);
+        previous_duration = pass_duration;
     }
 }

@@ -35,12 +35,13 @@ impl Locations {
     pub(crate) fn put(&mut self, location: &CacheLocation, revision: Revision) {
         let key = format!("{}/{}", location.metadata.namespace, location.metadata.name);
         let fingerprint = self.fingerprint(location.status.as_ref());
-        let whole = location.status.as_ref().filter(|status| status.covers(&[]) && status.claim_problems.is_empty());
-        let whole_phase = whole.and_then(|status| CachePhase::parse(&status.phase));
+        let whole_dataset_status =
+            location.status.as_ref().filter(|status| status.covers(&[]) && status.claim_problems.is_empty());
+        let whole_phase = whole_dataset_status.and_then(|status| CachePhase::parse(&status.phase));
         let mut phases = location
             .status
             .iter()
-            .flat_map(|status| status.versions.iter().map(|held| &held.phase).chain([&status.phase]));
+            .flat_map(|status| status.versions.iter().map(|version| &version.phase).chain([&status.phase]));
         if phases.any(|phase| phase == CachePhase::Failed.as_str()) {
             self.failed.insert(key.as_str().into());
         } else {

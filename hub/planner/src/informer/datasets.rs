@@ -135,42 +135,45 @@ impl Datasets {
 
     /// The namespace's datasets that a Placement selects, consistent with `DatasetChoice::includes`.
     pub(crate) fn chosen(&self, namespace: &str, choice: &DatasetChoice) -> Chosen<'_> {
-        let selected = |labels: &Labels| choice.selector.as_ref().is_some_and(|selector| selector.matches(labels));
+        let matches_selector =
+            |labels: &Labels| choice.selector.as_ref().is_some_and(|selector| selector.matches(labels));
         let groups = self.alike.get(namespace).into_iter().flatten();
-        let by_labels = groups.filter(|(labels, _)| selected(labels)).map(|(_, members)| members).collect();
-        let named: BTreeSet<&String> = choice.names.iter().collect();
-        let named = named.into_iter().filter_map(|name| self.known.get_key_value(&*format!("{namespace}/{name}")));
+        let by_labels = groups.filter(|(labels, _)| matches_selector(labels)).map(|(_, members)| members).collect();
+        let unique_names: BTreeSet<&String> = choice.names.iter().collect();
+        let named_datasets =
+            unique_names.into_iter().filter_map(|name| self.known.get_key_value(&*format!("{namespace}/{name}")));
         // Leave out the named datasets that the selector matches too, so that none is counted twice.
-        let by_name = named.filter(|(_, entry)| !selected(&entry.labels)).map(|(name, _)| name).collect();
+        let by_name =
+            named_datasets.filter(|(_, entry)| !matches_selector(&entry.labels)).map(|(name, _)| name).collect();
         Chosen { by_labels, by_name }
     }
 
     /// Adds or replaces the summary of a dataset, and updates all indexes. Returns what other objects must react to.
     pub(super) fn put(&mut self, name: DatasetName, dataset: &Dataset) -> DatasetChanges {
         let mut changes = DatasetChanges { labels: true, ..DatasetChanges::default() };
-        let homes = dataset.status.iter().flat_map(|status| &status.homes);
-        let homes: Box<[KnownCopy]> = homes
+        let copies = dataset.status.iter().flat_map(|status| &status.homes);
+        let copies: Box<[KnownCopy]> = copies
             .map(|copy| KnownCopy { storage: self.intern_storage(&copy.storage), bytes: copy.bytes + copy.kept_bytes })
             .collect();
 
         // The dataset is next due at the earliest of its deadlines: for a scan, version expiry, descriptions or
         // CopyRules.
-        let expiry = dataset.status.as_ref().and_then(|status| retention::due(&dataset.metadata, status));
-        let description = dataset.status.as_ref().and_then(descriptions::due);
-        let due = rescan::due(dataset)
+        let expiry_due = dataset.status.as_ref().and_then(|status| retention::due(&dataset.metadata, status));
+        let description_due = dataset.status.as_ref().and_then(descriptions::due);
+        let due_at = rescan::due(dataset)
             .into_iter()
-            .chain(expiry)
-            .chain(description)
+            .chain(expiry_due)
+            .chain(description_due)
             .chain(dataset.status.as_ref().and_then(protection::due))
             .min();
         let has_source_problem = dataset.status.as_ref().is_some_and(|status| {
             // A source problem slows down the requeueing, so it counts only if all CopyRules are met. An unmet rule has
             // deadlines that must not be missed.
-            let is_met = status
+            let are_rules_met = status
                 .protection
                 .as_ref()
                 .is_some_and(|protection| protection.rules.iter().all(|rule| rule.problem.is_none()));
-            is_met && status.source_problem().is_some()
+            are_rules_met && status.source_problem().is_some()
         });
         let cluster = dataset.status.as_ref().and_then(|status| status.source_cluster.as_deref()).map(|cluster| {
             let interned = self.clusters.get(cluster).cloned().unwrap_or_else(|| cluster.into());
@@ -179,35 +182,39 @@ impl Datasets {
         });
 
         // Replace the old entry in each index: by location, Storage usage, labels and due time.
-        let old = self.known.remove_entry(&name);
-        let places = match &old {
-            Some((name, old)) => self.places.put(name, &old.places, dataset),
+        let old_entry = self.known.remove_entry(&name);
+        let places = match &old_entry {
+            Some((name, old_entry)) => self.places.put(name, &old_entry.places, dataset),
             None => self.places.put(&name, &Entries::default(), dataset),
         };
-        let (name, labels) = match old {
-            Some((name, old)) => {
-                changes.labels = *old.labels != dataset.metadata.labels;
-                if old.homes != homes {
-                    changes.storages = self.update_usage(&name, &old.homes, &homes);
+        let (name, labels) = match old_entry {
+            Some((name, old_entry)) => {
+                changes.labels = *old_entry.labels != dataset.metadata.labels;
+                if old_entry.homes != copies {
+                    changes.storages = self.update_usage(&name, &old_entry.homes, &copies);
                 }
                 if changes.labels {
-                    self.leave_label_group(&name, &old.labels);
+                    self.leave_label_group(&name, &old_entry.labels);
                 }
-                if let Some(due) = old.due {
-                    self.due.remove(&(due, name.clone()));
+                if let Some(due_at) = old_entry.due {
+                    self.due.remove(&(due_at, name.clone()));
                 }
-                let labels =
-                    if changes.labels { self.join_label_group(&name, &dataset.metadata.labels) } else { old.labels };
+                let labels = if changes.labels {
+                    self.join_label_group(&name, &dataset.metadata.labels)
+                } else {
+                    old_entry.labels
+                };
                 (name, labels)
             }
             None => {
-                changes.storages = self.update_usage(&name, &[], &homes);
+                changes.storages = self.update_usage(&name, &[], &copies);
                 let labels = self.join_label_group(&name, &dataset.metadata.labels);
                 (name, labels)
             }
         };
-        self.due.extend(due.map(|due| (due, name.clone())));
-        self.known.insert(name, DatasetEntry { labels, due, has_source_problem, cluster, homes, places });
+        self.due.extend(due_at.map(|due_at| (due_at, name.clone())));
+        self.known
+            .insert(name, DatasetEntry { labels, due: due_at, has_source_problem, cluster, homes: copies, places });
         changes
     }
 
@@ -256,23 +263,24 @@ impl Datasets {
 
     /// Replaces a dataset's `old` copies with its `new` copies in the usage totals. Returns the affected Storages.
     fn update_usage(&mut self, name: &DatasetName, old: &[KnownCopy], new: &[KnownCopy]) -> Vec<Arc<str>> {
-        let [before, after] = [old, new].map(|homes| homes.iter().map(|copy| copy.bytes).fold(0, u64::saturating_add));
-        if before != after {
-            let known = self.stored.remove_entry(name.namespace());
-            let (namespace, stored) = known.unwrap_or_else(|| (name.namespace().to_owned(), 0));
-            let stored = stored.saturating_sub(before).saturating_add(after);
-            if stored > 0 {
-                self.stored.insert(namespace, stored);
+        let [old_bytes, new_bytes] =
+            [old, new].map(|copies| copies.iter().map(|copy| copy.bytes).fold(0, u64::saturating_add));
+        if old_bytes != new_bytes {
+            let old_total = self.stored.remove_entry(name.namespace());
+            let (namespace, namespace_bytes) = old_total.unwrap_or_else(|| (name.namespace().to_owned(), 0));
+            let namespace_bytes = namespace_bytes.saturating_sub(old_bytes).saturating_add(new_bytes);
+            if namespace_bytes > 0 {
+                self.stored.insert(namespace, namespace_bytes);
             }
         }
         for copy in old {
-            let StorageUsage { homes, bytes } = self.usage.entry(copy.storage.clone()).or_default();
-            *homes = homes.saturating_sub(1);
+            let StorageUsage { homes: copy_count, bytes } = self.usage.entry(copy.storage.clone()).or_default();
+            *copy_count = copy_count.saturating_sub(1);
             *bytes = bytes.saturating_sub(copy.bytes);
         }
         for copy in new {
-            let StorageUsage { homes, bytes } = self.usage.entry(copy.storage.clone()).or_default();
-            *homes += 1;
+            let StorageUsage { homes: copy_count, bytes } = self.usage.entry(copy.storage.clone()).or_default();
+            *copy_count += 1;
             *bytes = bytes.saturating_add(copy.bytes);
         }
         old.iter().chain(new).map(|copy| copy.storage.clone()).collect()

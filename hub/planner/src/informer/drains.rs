@@ -25,18 +25,18 @@ impl Drains {
     /// Recounts a dataset's copies that cannot be moved out of a draining Storage. `dataset` is `None` if it was
     /// deleted. Returns the Storages whose counts may have changed.
     pub(super) fn count(&mut self, name: &DatasetName, dataset: Option<&Dataset>) -> Vec<String> {
-        let old = self.stalled.remove(name).unwrap_or_default();
-        let new = dataset.and_then(stalled_copies).unwrap_or_default();
-        for copy in &new {
+        let old_copies = self.stalled.remove(name).unwrap_or_default();
+        let new_copies = dataset.and_then(stalled_copies).unwrap_or_default();
+        for copy in &new_copies {
             *self.counts.entry(copy.observed.clone()).or_default() += 1;
         }
-        for copy in &old {
+        for copy in &old_copies {
             self.counts.entry(copy.observed.clone()).and_modify(|count| *count -= 1);
         }
         self.counts.retain(|_, count| *count > 0);
-        let storages = old.iter().chain(&new).map(|copy| copy.storage.clone()).collect();
-        if !new.is_empty() {
-            self.stalled.insert(name.clone(), new);
+        let storages = old_copies.iter().chain(&new_copies).map(|copy| copy.storage.clone()).collect();
+        if !new_copies.is_empty() {
+            self.stalled.insert(name.clone(), new_copies);
         }
         storages
     }

@@ -128,9 +128,9 @@ impl InformerCache {
 
     /// Enqueues the datasets selected by any of these specs.
     pub(super) fn enqueue_selected<'a>(&mut self, namespace: &str, specs: impl IntoIterator<Item = &'a PlacementSpec>) {
-        let chosen = specs.into_iter().flat_map(|spec| self.datasets.chosen(namespace, &spec.datasets).names());
-        let chosen: BTreeSet<DatasetName> = chosen.collect();
-        self.work_queue.datasets(chosen.into_iter().collect());
+        let dataset_names = specs.into_iter().flat_map(|spec| self.datasets.chosen(namespace, &spec.datasets).names());
+        let dataset_names: BTreeSet<DatasetName> = dataset_names.collect();
+        self.work_queue.datasets(dataset_names.into_iter().collect());
     }
 
     fn enqueue_operations(&mut self, filter: impl Fn(&dyn AnyOperation) -> bool) {

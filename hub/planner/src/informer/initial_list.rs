@@ -31,23 +31,23 @@ impl InformerCache {
     /// Builds the cache by listing the whole store, including every acknowledged write. Returns it with the watch that
     /// keeps it current.
     pub(crate) async fn follow(objects: &Objects, decoders: Vec<Decoder>) -> Result<(Self, Watch), ObjectError> {
-        let failed = |source| ObjectError::Store { key: "/".to_owned(), source };
-        let linearizable = ListRequest { prefix: "/".to_owned(), limit: Some(1), ..ListRequest::default() };
-        let revision = objects.store.list(linearizable).await.map_err(failed)?.revision;
+        let store_error = |source| ObjectError::Store { key: "/".to_owned(), source };
+        let linearizable_request = ListRequest { prefix: "/".to_owned(), limit: Some(1), ..ListRequest::default() };
+        let revision = objects.store.list(linearizable_request).await.map_err(store_error)?.revision;
         let mut informer = Self { revision, operations: Operations::new(decoders), ..Self::default() };
 
         // List the assignments and reports in a second task, while this task lists everything else.
-        let work = AbortOnDropHandle::new(tokio::spawn(list_work(objects.clone())));
+        let work_task = AbortOnDropHandle::new(tokio::spawn(list_work(objects.clone())));
         let listed_revision =
-            list(objects, "/", &WORK_PREFIXES, |page| informer.ingest(objects, &page)).await.map_err(failed)?;
-        let work = work.await.unwrap_or_else(|error| Err(StoreError::storage(error))).map_err(failed)?;
+            list(objects, "/", &WORK_PREFIXES, |page| informer.ingest(objects, &page)).await.map_err(store_error)?;
+        let work = work_task.await.unwrap_or_else(|error| Err(StoreError::storage(error))).map_err(store_error)?;
         informer.dataset_work = work.of_datasets;
         informer.ingest(objects, &work.of_operations);
 
         // The pages were read at different revisions. Replay the events up to the newest of them.
-        let mut watch = objects.store.watch("/", revision).await.map_err(failed)?;
+        let mut watch = objects.store.watch("/", revision).await.map_err(store_error)?;
         while watch.revision() < listed_revision.max(work.revision) {
-            for event in watch.next().await.map_err(failed)? {
+            for event in watch.next().await.map_err(store_error)? {
                 informer.apply(objects, &event);
             }
         }
@@ -67,8 +67,8 @@ impl InformerCache {
                 page.retain(keeps);
                 informer.ingest(objects, &page);
             };
-            let listed = list(objects, prefix, &[], visit).await;
-            listed.map_err(|source| ObjectError::Store { key: prefix.clone(), source })?;
+            let listing = list(objects, prefix, &[], visit).await;
+            listing.map_err(|source| ObjectError::Store { key: prefix.clone(), source })?;
         }
         Ok(informer)
     }
@@ -114,11 +114,11 @@ async fn list(
     skipped: &[&str],
     mut visit: impl FnMut(Vec<KeyValue>),
 ) -> Result<Revision, StoreError> {
-    let read = |after| {
+    let read_page = |after| {
         let prefix = prefix.to_owned();
         objects.store.list(ListRequest { prefix, after, consistency: Consistency::Stale, ..ListRequest::page(PAGE) })
     };
-    let mut page = read(None).await?;
+    let mut page = read_page(None).await?;
     loop {
         let after = page.items.last().map(|kv| resume_after(&kv.key, skipped));
         let mut items = page.items;
@@ -128,7 +128,7 @@ async fn list(
             return Ok(page.revision);
         }
         // Read the next page while this one is being visited.
-        page = tokio::join!(read(after), async { visit(items) }).0?;
+        page = tokio::join!(read_page(after), async { visit(items) }).0?;
     }
 }
 

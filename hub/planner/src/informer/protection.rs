@@ -43,19 +43,19 @@ impl InformerCache {
     /// Enqueues the datasets that a change of a Storage's labels or status may affect.
     pub(super) fn enqueue_for_storage_status(&mut self, new: &Storage) {
         let Some(old) = self.storages.get(&new.metadata.name) else { return };
-        let used = Storage::allocated_bytes;
+        let used_bytes = Storage::allocated_bytes;
         let is_stalled = |storage: &Storage| {
             let mut conditions = storage.status.iter().flat_map(|status| &status.conditions);
             conditions.any(|condition| condition.kind == STALLED && condition.status == ConditionStatus::True)
         };
-        let has_more_room = new.spec.capacity_bytes.is_some() && used(new) < used(old);
+        let has_more_room = new.spec.capacity_bytes.is_some() && used_bytes(new) < used_bytes(old);
         if old.metadata.labels != new.metadata.labels {
             self.enqueue_for_storage();
         } else if old.outage() != new.outage() {
             // The datasets with a copy in the Storage go first. Other datasets are affected only if their sources are
             // on the Storage's server, or their rules wait for a Storage.
-            let with_copies = self.datasets.with_copy_in(&new.metadata.name);
-            self.work_queue.datasets_before(with_copies, self.datasets.names().cloned().collect());
+            let datasets_with_copies = self.datasets.with_copy_in(&new.metadata.name);
+            self.work_queue.datasets_before(datasets_with_copies, self.datasets.names().cloned().collect());
             self.enqueue_placements_and_operations();
         } else if has_more_room || is_stalled(old) != is_stalled(new) {
             self.work_queue.datasets(self.rules.unmet());

@@ -31,10 +31,10 @@ impl CacheShares {
     /// whether the dataset needs more, and whether bytes were freed.
     pub(crate) fn set(&mut self, dataset: &DatasetName, shares: Shares) {
         let sum = |shares: &Shares| shares.values().map(|share| share.bytes).sum::<u64>();
-        let old = self.by_dataset.remove(dataset).as_ref().map_or(0, sum);
-        let new = sum(&shares);
-        self.total = self.total.saturating_sub(old).saturating_add(new);
-        self.has_freed |= new < old;
+        let old_bytes = self.by_dataset.remove(dataset).as_ref().map_or(0, sum);
+        let new_bytes = sum(&shares);
+        self.total = self.total.saturating_sub(old_bytes).saturating_add(new_bytes);
+        self.has_freed |= new_bytes < old_bytes;
         if shares.values().any(|share| share.is_short) {
             self.short.insert(dataset.clone());
         } else {
@@ -61,18 +61,18 @@ impl Quotas {
     /// Records a Quota or its deletion. Returns whether the namespace's limit on caches has changed.
     pub(super) fn set(&mut self, namespace: &str, name: &str, quota: Option<Revisioned<Quota>>) -> bool {
         let cache_bytes = |quotas: &Self| quotas.limit(namespace, |spec| spec.cache_bytes).map(|limit| limit.bytes);
-        let before = cache_bytes(self);
-        let known = self.known.entry(namespace.to_owned()).or_default();
-        known.remove(name);
-        known.extend(quota.map(|quota| (name.to_owned(), quota)));
-        if known.is_empty() {
+        let old_limit = cache_bytes(self);
+        let namespace_quotas = self.known.entry(namespace.to_owned()).or_default();
+        namespace_quotas.remove(name);
+        namespace_quotas.extend(quota.map(|quota| (name.to_owned(), quota)));
+        if namespace_quotas.is_empty() {
             self.known.remove(namespace);
         }
-        let after = cache_bytes(self);
-        if after.is_none() {
+        let new_limit = cache_bytes(self);
+        if new_limit.is_none() {
             self.caches().remove(namespace);
         }
-        before != after
+        old_limit != new_limit
     }
 
     pub(crate) fn all(&self) -> impl Iterator<Item = &Revisioned<Quota>> {

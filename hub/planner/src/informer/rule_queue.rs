@@ -61,42 +61,42 @@ impl RuleQueue {
         self.storages.get(storage).map_or(0, |queue| queue.promised)
     }
 
-    /// Puts a dataset back into the Storages' queues after [`Self::release`], which returned `before`. Returns, for
-    /// each request to start an operation in a Storage, whether it got a slot.
+    /// Puts a dataset back into the Storages' queues after [`Self::release`], which returned `old_holdings`. Returns,
+    /// for each request to start an operation in a Storage, whether it got a slot.
     ///
     /// `running` lists the Storages in which the dataset already runs an operation, and `promised` the bytes reserved
     /// in each Storage. A request that was already waiting keeps its order of arrival.
     pub(crate) fn enter<'a>(
         &mut self,
         dataset: &DatasetName,
-        before: &Held,
+        old_holdings: &Held,
         (running, promised): (Vec<String>, Vec<(String, u64)>),
         requests: impl Iterator<Item = (&'a str, Urgency)>,
     ) -> Vec<bool> {
-        let mut held = Held { running, promised, waiting: Vec::new() };
-        let mut granted = Vec::new();
+        let mut holdings = Held { running, promised, waiting: Vec::new() };
+        let mut slot_grants = Vec::new();
         for (storage, urgency) in requests {
             self.tickets += 1;
-            let earlier = before.waiting.iter().find(|(waited_for, _)| waited_for == storage);
-            let ticket = (urgency, earlier.map_or(self.tickets, |(_, (_, number))| *number));
+            let earlier_request = old_holdings.waiting.iter().find(|(waited_for, _)| waited_for == storage);
+            let ticket = (urgency, earlier_request.map_or(self.tickets, |(_, (_, number))| *number));
             let queue = self.queue_of(storage);
             let entry = (ticket, dataset.clone());
             let waiting_ahead = queue.waiting.range(..&entry).take(SLOTS).count();
             let has_slot = queue.running + waiting_ahead < SLOTS;
             if has_slot {
-                held.running.push(storage.to_owned());
+                holdings.running.push(storage.to_owned());
             } else {
                 queue.waiting.insert(entry);
-                held.waiting.push((storage.to_owned(), ticket));
+                holdings.waiting.push((storage.to_owned(), ticket));
             }
-            granted.push(has_slot);
+            slot_grants.push(has_slot);
         }
-        held.running.iter().for_each(|storage| self.queue_of(storage).running += 1);
-        held.promised.iter().for_each(|(storage, bytes)| self.queue_of(storage).promised += bytes);
-        if held != Held::default() {
-            self.datasets.insert(dataset.clone(), held);
+        holdings.running.iter().for_each(|storage| self.queue_of(storage).running += 1);
+        holdings.promised.iter().for_each(|(storage, bytes)| self.queue_of(storage).promised += bytes);
+        if holdings != Held::default() {
+            self.datasets.insert(dataset.clone(), holdings);
         }
-        granted
+        slot_grants
     }
 
     /// The waiting datasets for which a slot is now free.

@@ -116,10 +116,10 @@ impl Rules {
     /// Recounts a dataset in the per-rule tallies of met and unmet datasets. `dataset` is `None` if it was deleted.
     /// Returns whether a rule applies to it now or did before.
     pub(super) fn count(&mut self, name: &DatasetName, dataset: Option<&Dataset>) -> bool {
-        let old = self.shares.remove(name).unwrap_or_default();
+        let old_shares = self.shares.remove(name).unwrap_or_default();
         let protection = dataset.and_then(|dataset| dataset.status.as_ref()?.protection.as_ref());
         // Take the dataset out of the tallies that counted it, and drop those that become empty.
-        for Share { observed, unmet } in &old {
+        for Share { observed, unmet } in &old_shares {
             let Some(tally) = self.tallies.get_mut(observed) else { continue };
             match unmet {
                 None => tally.met = tally.met.saturating_sub(1),
@@ -131,7 +131,7 @@ impl Rules {
         }
 
         // Count it again under each rule in its new status.
-        let Some(protection) = protection else { return !old.is_empty() };
+        let Some(protection) = protection else { return !old_shares.is_empty() };
         let shares = protection.rules.iter().map(|state| {
             let interned = self.tallies.get_key_value(state.observed.as_str()).map(|(interned, _)| interned.clone());
             let observed = interned.unwrap_or_else(|| state.observed.as_str().into());

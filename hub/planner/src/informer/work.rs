@@ -174,11 +174,11 @@ impl DatasetWorkIndex {
     fn piece(&mut self, cluster: &str, id: &str) -> &mut WorkEntry {
         // Save memory by sharing the strings of an existing entry with the same cluster or id.
         let cluster: Arc<str> = cluster.into();
-        let near = self.by_cluster.range((cluster.clone(), "".into())..).next();
-        let cluster = near.map(|(near, _)| near).filter(|near| **near == cluster).cloned().unwrap_or(cluster);
+        let nearest_cluster = self.by_cluster.range((cluster.clone(), "".into())..).next().map(|(name, _)| name);
+        let cluster = nearest_cluster.filter(|name| **name == cluster).cloned().unwrap_or(cluster);
         let id: Arc<str> = id.into();
-        let near = self.pieces.range((id.clone(), "".into())..).next();
-        let id = near.map(|((near, _), _)| near).filter(|near| **near == id).cloned().unwrap_or(id);
+        let nearest_id = self.pieces.range((id.clone(), "".into())..).next().map(|((entry_id, _), _)| entry_id);
+        let id = nearest_id.filter(|entry_id| **entry_id == id).cloned().unwrap_or(id);
         self.by_cluster.insert((cluster.clone(), id.clone()));
         self.pieces.entry((id, cluster)).or_default()
     }

@@ -207,13 +207,13 @@ impl WorkQueue {
     }
     /// Whether anything is still queued.
     pub(crate) fn waits(&self) -> bool {
-        let datasets = !self.first.is_empty() || self.backlog_len() > 0;
-        let others = [&self.storages, &self.clusters, &self.repositories, &self.orphans];
-        datasets
+        let has_datasets = !self.first.is_empty() || self.backlog_len() > 0;
+        let other_queues = [&self.storages, &self.clusters, &self.repositories, &self.orphans];
+        has_datasets
             || !self.placements.is_empty()
             || !self.rules.is_empty()
             || !self.operations.is_empty()
-            || others.iter().any(|set| !set.is_empty())
+            || other_queues.iter().any(|set| !set.is_empty())
     }
     /// The length of the low-priority dataset queue.
     pub(crate) fn backlog_len(&self) -> usize {

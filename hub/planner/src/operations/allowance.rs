@@ -74,8 +74,8 @@ pub(super) fn update(
 
     // Find out how many bytes the agent has listed, if it already runs this pass of the copy.
     let is_same_pass = |other: &Work| copy_of(other).is_some_and(|copy| copy.pass_number() == work.pass_number());
-    let running = informer.work_of(&work.operation).find(|assigned| is_same_pass(assigned.work));
-    let listed_bytes = match running.as_ref().and_then(|assigned| assigned.report) {
+    let running_pass = informer.work_of(&work.operation).find(|assigned| is_same_pass(assigned.work));
+    let listed_bytes = match running_pass.as_ref().and_then(|assigned| assigned.report) {
         Some(Report::Migrate(copy) | Report::Restore(RestoreReport { copy, .. }))
             if copy.pass == work.pass_number() =>
         {
@@ -85,7 +85,7 @@ pub(super) fn update(
     };
     let is_due = match &work.allowance {
         Some(allowance) => allowance.refusal.is_none() && listed_bytes > Some(allowance.bytes),
-        None => running.is_none(),
+        None => running_pass.is_none(),
     };
     if !is_due {
         return;
@@ -94,17 +94,19 @@ pub(super) fn update(
     // Request the growth from the existing copy's size to the listed size, or to the dataset's size if nothing is
     // listed yet.
     let uri = work.target.uri.to_string();
-    let mut homes = dataset_status.into_iter().flat_map(|dataset_status| &dataset_status.homes);
-    let dataset_copy = homes.find(|dataset_copy| dataset_copy.uri == uri && dataset_copy.storage == storage);
+    let mut copies = dataset_status.into_iter().flat_map(|dataset_status| &dataset_status.homes);
+    let dataset_copy = copies.find(|dataset_copy| dataset_copy.uri == uri && dataset_copy.storage == storage);
     let request = Request {
         before: dataset_copy.map_or(0, |dataset_copy| dataset_copy.bytes),
         after: listed_bytes.or(dataset_status.map(|dataset_status| dataset_status.total_bytes)).unwrap_or(0),
         is_listed: listed_bytes.is_some(),
         keeps_versions: work.keep().is_some(),
     };
-    let stored = informer.datasets.stored_by(&work.dataset.namespace);
-    let reserved = reserved_by_others(informer, work);
-    work.allowance = limit.map(|limit| Box::new(copies::allow(&Usage { limit, stored, reserved }, request)));
+    let stored_bytes = informer.datasets.stored_by(&work.dataset.namespace);
+    let reserved_bytes = reserved_by_others(informer, work);
+    work.allowance = limit.map(|limit| {
+        Box::new(copies::allow(&Usage { limit, stored: stored_bytes, reserved: reserved_bytes }, request))
+    });
     let must_wait = work
         .allowance
         .as_ref()

@@ -22,7 +22,7 @@ impl Handler for DataBackup {
         };
         let placements: Vec<_> =
             informer.placements.values().map(|cached| &cached.value).filter(names_dataset).collect();
-        let mut next = backup::step(&backup::Inputs {
+        let mut step = backup::step(&backup::Inputs {
             operation: self,
             dataset: dataset.as_ref().map(|stored| &stored.object),
             repository: informer.repositories.get(&self.spec.repository).map(|cached| &cached.value),
@@ -38,18 +38,18 @@ impl Handler for DataBackup {
 
         // New work records the namespace's uid and creation time, since a later namespace may have the same name.
         if assigned.is_none()
-            && let Some((_, work)) = &mut next.assignment
+            && let Some((_, work)) = &mut step.assignment
         {
             work.incarnation = incarnation(&context.objects, &self.metadata.namespace).await?.map(Box::new);
         }
         // Restrict the sources to what the namespace is granted.
-        if let Some(((cluster, work), stored)) = next.assignment.as_mut().zip(dataset.as_ref()) {
+        if let Some(((cluster, work), stored)) = step.assignment.as_mut().zip(dataset.as_ref()) {
             informer.boundary(&self.metadata).confine_sources(&stored.object, cluster, &mut work.sources);
         }
         let mut plan =
-            Plan::new(Self { status: Some(next.status), ..self.clone() }).assign(next.assignment, Work::Backup);
+            Plan::new(Self { status: Some(step.status), ..self.clone() }).assign(step.assignment, Work::Backup);
         // Write the dataset's new status, if the step has one, in the same transaction.
-        if let Some((status, mut stored)) = next.dataset.zip(dataset) {
+        if let Some((status, mut stored)) = step.dataset.zip(dataset) {
             stored.object.status = Some(status);
             plan.change.put(context, &stored.object, Some(stored.revision))?;
         }

@@ -45,24 +45,24 @@ pub(super) async fn check<O: Handler>(
         return Ok(Outcome::Unchanged);
     }
     let object = child::to_value(operation)?;
-    let Binding { uids, lost } =
+    let Binding { uids, lost: loss_message } =
         admission::bind(&context.objects, &O::INFO, &object, &bound_uids, Consistency::Stale).await?;
-    let lost = if ends_if_deleted { lost } else { None };
-    if lost.is_none() && uids == bound_uids {
+    let loss_message = if ends_if_deleted { loss_message } else { None };
+    if loss_message.is_none() && uids == bound_uids {
         return Ok(Outcome::Unchanged);
     }
 
-    // Store the new uids. If a needed dataset was deleted, `lost` says why, and the operation ends.
-    let mut next = operation.clone();
+    // Store the new uids. If a needed dataset was deleted, `loss_message` says why, and the operation ends.
+    let mut updated_operation = operation.clone();
     let now = context.clock.now();
-    let status = next.operation_status_mut();
+    let status = updated_operation.operation_status_mut();
     status.dataset_uids = uids;
-    let Some(why) = lost else { return Ok(Outcome::Bound(Box::new(next))) };
+    let Some(why) = loss_message else { return Ok(Outcome::Bound(Box::new(updated_operation))) };
     status.observed_generation = meta.generation;
     if recurs {
         *status = schedule::without_dataset(status, &why, now);
     } else {
         status.finish(OperationPhase::Failed, Reason::DatasetDeleted, &why, now);
     }
-    Ok(Outcome::Ended(Box::new(Plan::new(next))))
+    Ok(Outcome::Ended(Box::new(Plan::new(updated_operation))))
 }

@@ -33,9 +33,9 @@ pub(super) async fn reconcile<O: Handler>(
         Outcome::Unchanged => {}
         // The operation's dataset has appeared. Store only its uid now; the write's watch event queues the operation
         // again.
-        Outcome::Bound(bound) => {
+        Outcome::Bound(bound_operation) => {
             let mut change = Change::default();
-            change.put(context, &*bound, Some(current.revision))?;
+            change.put(context, &*bound_operation, Some(current.revision))?;
             return change.commit(context).await.map(drop);
         }
         Outcome::Ended(plan) => return commit(context, informer, &current, *plan).await,
@@ -50,8 +50,9 @@ pub(super) async fn reconcile<O: Handler>(
     // The kind's handler proposes a plan. Missing objects, grants, old agents, the queue and the budget may each hold
     // it back. The budget comes last, so that only work that really starts is charged.
     let mut plan = current.value.plan(context, informer).await?;
-    if let Some(waiting) = dependency::await_references(&current.value, &plan.operation, context.clock.now()) {
-        plan = Plan::new(waiting);
+    if let Some(waiting_operation) = dependency::await_references(&current.value, &plan.operation, context.clock.now())
+    {
+        plan = Plan::new(waiting_operation);
     }
     plan = granted::hold(informer, &current.value, plan, context.clock.now());
     plan = old_agents::hold(informer, &current.value, plan, context.clock.now());
@@ -72,12 +73,12 @@ pub(super) async fn reconcile<O: Handler>(
         Err(ObjectError::Store { source: source @ StoreError::TooLarge { .. }, .. })
             if is_first_work && !current.value.phase().is_final() =>
         {
-            let mut failed = current.value.clone();
+            let mut failed_operation = current.value.clone();
             let message = format!("it cannot start because {source}; split it into smaller operations");
-            let status = failed.operation_status_mut();
+            let status = failed_operation.operation_status_mut();
             status.observed_generation = current.value.meta().generation;
             status.finish(OperationPhase::Failed, Reason::TooLarge, &message, context.clock.now());
-            commit(context, informer, &current, Plan::new(failed)).await
+            commit(context, informer, &current, Plan::new(failed_operation)).await
         }
         outcome => outcome,
     }
@@ -121,12 +122,12 @@ async fn commit<O: Handler>(
     plan: Plan<O>,
 ) -> Result<(), ObjectError> {
     let Plan { mut operation, work, mut change, remove_finalizer, .. } = plan;
-    let deleting = operation.meta().deletion_timestamp.is_some();
-    if deleting && remove_finalizer {
+    let is_deleting = operation.meta().deletion_timestamp.is_some();
+    if is_deleting && remove_finalizer {
         operation.meta_mut().finalizers.retain(|finalizer| Some(finalizer.as_str()) != O::FINALIZER);
     }
     change.require_revision(operation.key(), Some(current.revision));
-    if deleting && operation.meta().finalizers.is_empty() {
+    if is_deleting && operation.meta().finalizers.is_empty() {
         change.delete(operation.key(), current.revision);
     } else if operation != current.value {
         change.put(context, &operation, Some(current.revision))?;
@@ -159,16 +160,20 @@ fn record_problem<O: Handler>(
     before: &O,
     after: &O,
 ) -> Result<(), ObjectError> {
-    let [old, new] =
+    let [old_problem, new_problem] =
         [before, after].map(|operation| operation.operation_status().and_then(|status| status.problem.as_ref()));
     let has_stopped =
         matches!(after.phase(), OperationPhase::Failed | OperationPhase::Cancelled | OperationPhase::Paused);
-    let (reason, message) = match (old, new) {
-        _ if has_stopped => return Ok(()),
-        (None, Some(new)) => ("Stuck", format!("{}: {}", new.reason, new.message)),
-        (Some(old), None) => ("Recovered", format!("it was held up since {:.0} ({})", old.since, old.reason)),
+    if has_stopped {
+        return Ok(());
+    }
+    let (reason, message) = match (old_problem, new_problem) {
+        (None, Some(new_problem)) => ("Stuck", format!("{}: {}", new_problem.reason, new_problem.message)),
+        (Some(old_problem), None) => {
+            ("Recovered", format!("it was held up since {:.0} ({})", old_problem.since, old_problem.reason))
+        }
         _ => return Ok(()),
     };
-    let notice = Notice { reason, message: &message, is_warning: new.is_some() };
+    let notice = Notice { reason, message: &message, is_warning: new_problem.is_some() };
     event::record(context, change, &after.meta().namespace, after.as_owner(), notice)
 }

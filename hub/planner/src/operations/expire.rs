@@ -18,31 +18,31 @@ const DEFAULT_TTL_SECONDS: i64 = 30 * 86_400;
 pub(crate) async fn expire(context: &PlannerContext, informer: &InformerCache) -> Result<(), ObjectError> {
     let now = context.clock.for_deletions();
     // Collect the operations that others still wait for with `runAfter`.
-    let mut awaited = BTreeSet::new();
+    let mut awaited_operations = BTreeSet::new();
     for ((_, (namespace, _)), cached) in informer.operations.iter() {
         if let Some(predecessor) = cached.object.awaits() {
-            awaited.insert((predecessor.kind.as_str(), (namespace.clone(), predecessor.name.clone())));
+            awaited_operations.insert((predecessor.kind.as_str(), (namespace.clone(), predecessor.name.clone())));
         }
     }
     // Find when each command last succeeded and last failed. The default TTL spares those two operations, since health
     // reports are based on them.
-    let mut latest = HashMap::new();
+    let mut latest_finish = HashMap::new();
     for ((kind, _), cached) in informer.operations.iter() {
         if let Some(series) = series(kind, &*cached.object) {
-            let finished = latest.entry(series).or_insert(None);
-            *finished = cached.object.status().and_then(|status| status.finished_time).max(*finished);
+            let finished_at = latest_finish.entry(series).or_insert(None);
+            *finished_at = cached.object.status().and_then(|status| status.finished_time).max(*finished_at);
         }
     }
     for (key, cached) in informer.operations.iter() {
         let operation = &cached.object;
         let (kind, _) = key;
         let is_superseded =
-            |finished| series(kind, &**operation).is_some_and(|series| latest[&series] > Some(finished));
-        let Some(finished) = operation.status().and_then(|status| status.finished_time) else { continue };
+            |finished_at| series(kind, &**operation).is_some_and(|series| latest_finish[&series] > Some(finished_at));
+        let Some(finished_at) = operation.status().and_then(|status| status.finished_time) else { continue };
         // Without a TTL of its own, an operation expires only after the same command has had the same outcome again.
-        let ttl = operation.ttl_seconds().or_else(|| is_superseded(finished).then_some(DEFAULT_TTL_SECONDS));
-        let has_expired = ttl.is_some_and(|ttl| now.duration_since(finished).as_secs() >= ttl);
-        if has_expired && !operation.repeats() && !awaited.contains(key) {
+        let ttl = operation.ttl_seconds().or_else(|| is_superseded(finished_at).then_some(DEFAULT_TTL_SECONDS));
+        let has_expired = ttl.is_some_and(|ttl| now.duration_since(finished_at).as_secs() >= ttl);
+        if has_expired && !operation.repeats() && !awaited_operations.contains(key) {
             let mut change = Change::default();
             change.delete(operation.store_key(), cached.revision);
             change.commit(context).await?;

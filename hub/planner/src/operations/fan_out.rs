@@ -22,41 +22,42 @@ pub(super) async fn step(
     inputs: &Inputs<'_>,
 ) -> Result<(migration::Plan, Change), ObjectError> {
     let meta = &inputs.operation.metadata;
-    let mut stored = Vec::new();
+    let mut stored_parts = Vec::new();
     let targets = inputs.operation.status.as_ref().map_or(&[][..], |status| &status.targets);
     for target in targets {
         let Some(name) = &target.operation else { continue };
         // Read from the store: the informer cache may not have a new part yet, which would look like the part's
         // deletion.
-        stored.extend(context.objects.get::<DataMigrate>(&meta.namespace, name, Consistency::Stale).await?);
+        stored_parts.extend(context.objects.get::<DataMigrate>(&meta.namespace, name, Consistency::Stale).await?);
     }
-    stored.retain(|part| part.object.metadata.owner_references.iter().any(|owner| owner.uid == meta.uid));
+    stored_parts.retain(|part| part.object.metadata.owner_references.iter().any(|owner| owner.uid == meta.uid));
 
     // Gather the other inputs, and let the model decide.
     let quotas = quota::in_namespace(&context.objects, &meta.namespace, Consistency::Stale).await?;
     let quotas: Vec<_> = quotas.into_iter().map(|quota| quota.object).collect();
     let storages = unify_secrets(context, inputs).await?;
     let inputs = &Inputs { storages: storages.as_ref().unwrap_or(inputs.storages), ..*inputs };
-    let (mut next, parts) = fan_out::step(inputs, &stored.iter().map(|part| &part.object).collect::<Vec<_>>(), &quotas);
+    let (mut plan, part_actions) =
+        fan_out::step(inputs, &stored_parts.iter().map(|part| &part.object).collect::<Vec<_>>(), &quotas);
 
     // Turn the decision into writes. A part that admission refuses is recorded in the migration's status.
     let mut change = Change::default();
-    for Stored { object: part, revision } in &stored {
-        if parts.delete.contains(&part.metadata.name) {
+    for Stored { object: part, revision } in &stored_parts {
+        if part_actions.delete.contains(&part.metadata.name) {
             change.delete(part.key(), *revision);
-        } else if parts.cancel.contains(&part.metadata.name) {
+        } else if part_actions.cancel.contains(&part.metadata.name) {
             change.cancel(context, part, *revision)?;
         }
     }
-    for mut part in parts.create {
+    for mut part in part_actions.create {
         clock::begin(&mut part.metadata, inputs.now);
         let kind = Kind::of::<DataMigrate>();
-        let origin = Origin::Part { parent: &next.status.operation.dataset_uids };
-        if let Err(refused) = child::create(context, &mut change, &kind, child::to_value(&part)?, origin).await? {
-            fan_out::refuse(&mut next.status, &part.metadata.name, &refused.why);
+        let origin = Origin::Part { parent: &plan.status.operation.dataset_uids };
+        if let Err(refusal) = child::create(context, &mut change, &kind, child::to_value(&part)?, origin).await? {
+            fan_out::refuse(&mut plan.status, &part.metadata.name, &refusal.why);
         }
     }
-    Ok((next, change))
+    Ok((plan, change))
 }
 
 /// Returns a copy of the Storages in which the targets' references to equal Secret values are identical. Returns `None`
