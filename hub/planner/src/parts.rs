@@ -28,38 +28,38 @@ const CONCURRENCY: usize = 4;
 /// preconditions that the caller must add to each of those parts.
 fn split(txn: Txn, owner: &str) -> (Txn, Vec<Txn>, Vec<Compare>) {
     // A precondition on a written key goes with that write. The others are shared by all parts.
-    let written: HashSet<String> = txn.ops.iter().map(|op| op.key().to_owned()).collect();
-    let (of_written_keys, mut shared): (Vec<_>, Vec<_>) =
-        txn.compares.into_iter().partition(|compare| written.contains(compare.key()));
-    let mut of_written_keys: HashMap<String, Compare> =
-        of_written_keys.into_iter().map(|compare| (compare.key().to_owned(), compare)).collect();
-    let mut first = Txn { compares: shared.clone(), ops: Vec::new(), audit: txn.audit };
-    shared.retain(|compare| compare.key() != owner);
+    let written_keys: HashSet<String> = txn.ops.iter().map(|op| op.key().to_owned()).collect();
+    let (write_compares, mut shared_compares): (Vec<_>, Vec<_>) =
+        txn.compares.into_iter().partition(|compare| written_keys.contains(compare.key()));
+    let mut write_compares: HashMap<String, Compare> =
+        write_compares.into_iter().map(|compare| (compare.key().to_owned(), compare)).collect();
+    let mut owner_txn = Txn { compares: shared_compares.clone(), ops: Vec::new(), audit: txn.audit };
+    shared_compares.retain(|compare| compare.key() != owner);
 
     // Fill each part up to its limits on writes and bytes.
     let mut parts: Vec<Txn> = Vec::new();
     let mut part = Txn::default();
-    let mut bytes = 0;
+    let mut part_bytes = 0;
     for op in txn.ops {
-        let compare = of_written_keys.remove(op.key());
+        let compare = write_compares.remove(op.key());
         if op.key() == owner {
-            first.compares.extend(compare);
-            first.ops.push(op);
+            owner_txn.compares.extend(compare);
+            owner_txn.ops.push(op);
             continue;
         }
-        let size = op.key().len() + if let Op::Put { value, .. } = &op { value.len() } else { 0 };
-        if part.ops.len() >= PART_OPS || (bytes + size > PART_BYTES && !part.ops.is_empty()) {
+        let op_bytes = op.key().len() + if let Op::Put { value, .. } = &op { value.len() } else { 0 };
+        if part.ops.len() >= PART_OPS || (part_bytes + op_bytes > PART_BYTES && !part.ops.is_empty()) {
             parts.push(std::mem::take(&mut part));
-            bytes = 0;
+            part_bytes = 0;
         }
-        bytes += size;
+        part_bytes += op_bytes;
         part.compares.extend(compare);
         part.ops.push(op);
     }
     if !part.ops.is_empty() {
         parts.push(part);
     }
-    (first, parts, shared)
+    (owner_txn, parts, shared_compares)
 }
 
 impl Change {
@@ -87,19 +87,19 @@ impl Change {
         context: &PlannerContext,
         owner: Option<(String, Option<Revision>)>,
     ) -> Result<bool, ObjectError> {
-        let bytes: usize =
+        let value_bytes: usize =
             self.txn.ops.iter().map(|op| if let Op::Put { value, .. } = op { value.len() } else { 0 }).sum();
-        if self.txn.ops.len() <= PART_OPS && bytes <= PART_BYTES {
+        if self.txn.ops.len() <= PART_OPS && value_bytes <= PART_BYTES {
             return self.commit(context).await;
         }
 
         // Write the owner first, and make the other parts conditional on its resulting revision.
-        let name = owner.as_ref().map_or("", |(name, _)| name.as_str());
-        let (first, parts, mut shared_compares) = split(self.txn, name);
+        let owner_key = owner.as_ref().map_or("", |(owner_key, _)| owner_key.as_str());
+        let (owner_txn, parts, mut shared_compares) = split(self.txn, owner_key);
         if let Some((key, mut revision)) = owner {
-            if !first.ops.is_empty() {
-                let Some(written) = committed(context, first).await? else { return Ok(false) };
-                revision = Some(written);
+            if !owner_txn.ops.is_empty() {
+                let Some(written_revision) = committed(context, owner_txn).await? else { return Ok(false) };
+                revision = Some(written_revision);
             }
             shared_compares.push(match revision {
                 Some(revision) => Compare::UnchangedSince { key, revision },
@@ -114,17 +114,17 @@ impl Change {
         });
         let mut commits = futures::stream::iter(commits).buffer_unordered(CONCURRENCY);
         let mut is_complete = true;
-        let mut refused = None;
+        let mut permanent_error = None;
         while let Some(outcome) = commits.next().await {
             match outcome {
                 Ok(revision) => is_complete &= revision.is_some(),
                 // Report a permanent error only at the end, so that one oversized assignment does not keep the other
                 // clusters from getting theirs.
-                Err(error) if error.is_permanent() => refused = Some(error),
+                Err(error) if error.is_permanent() => permanent_error = Some(error),
                 Err(error) => return Err(error),
             }
         }
-        refused.map_or(Ok(is_complete), Err)
+        permanent_error.map_or(Ok(is_complete), Err)
     }
 }
 

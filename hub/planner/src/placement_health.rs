@@ -39,41 +39,42 @@ pub(super) async fn update(
     // Sort the conditions as `Readiness::record` leaves them, so that an unchanged status compares equal.
     status.conditions.sort_by_key(|condition| condition.kind != EXPIRED);
     let is_missing = |name: &&String| !informer.datasets.contains(&format!("{}/{name}", key.0));
-    let missing: Vec<&String> = placement.spec.datasets.names.iter().filter(is_missing).collect();
-    let inputs = Inputs { placement, status, decision, clusters: &informer.clusters, missing_datasets: &missing, now };
+    let missing_datasets: Vec<&String> = placement.spec.datasets.names.iter().filter(is_missing).collect();
+    let inputs =
+        Inputs { placement, status, decision, clusters: &informer.clusters, missing_datasets: &missing_datasets, now };
     let obstacle = health::obstacle(&inputs);
-    let is_unchanged = placement.status.as_ref().is_some_and(|old| {
+    let is_decision_unchanged = placement.status.as_ref().is_some_and(|old| {
         (old.observed_generation, &old.clusters, old.datasets)
             == (status.observed_generation, &status.clusters, status.datasets)
             && old.conditions.iter().any(|condition| condition.kind == READY)
     });
-    let check = informer.cache_checks.entry(key.clone()).or_default();
+    let cache_check = informer.cache_checks.entry(key.clone()).or_default();
     let readiness = if let Some(obstacle) = obstacle {
         // The obstacle decides the readiness, so the locations need not be read now.
-        check.is_wanted = health::is_new(placement, now);
-        check.is_judged = false;
+        cache_check.is_wanted = health::is_new(placement, now);
+        cache_check.is_judged = false;
         obstacle
-    } else if !is_unchanged {
+    } else if !is_decision_unchanged {
         // The decision has changed, and the locations do not reflect it yet.
-        check.is_wanted = true;
-        check.is_judged = false;
+        cache_check.is_wanted = true;
+        cache_check.is_judged = false;
         Readiness::new(Health::Reconciling, "Filling", "its caches are being assigned")
-    } else if check.is_judged && !check.is_wanted {
+    } else if cache_check.is_judged && !cache_check.is_wanted {
         // No location has changed since the last reading.
         return Ok(());
-    } else if check.not_before.is_some_and(|time| Instant::now() < time) {
+    } else if cache_check.not_before.is_some_and(|time| Instant::now() < time) {
         // The last reading was too recent, so leave this one to a later tick.
-        check.is_wanted = true;
+        cache_check.is_wanted = true;
         return Ok(());
     } else {
         let started = Instant::now();
         let datasets = informer.datasets.chosen(&key.0, &placement.spec.datasets).names();
-        let doubtful = doubtful(&informer.locations, placement, &datasets, &status.clusters);
-        let problem = first_problem(context, placement, doubtful).await?;
-        let check = informer.cache_checks.entry(key.clone()).or_default();
-        check.is_wanted = false;
-        check.is_judged = true;
-        check.not_before = Some(Instant::now() + started.elapsed() * PAUSE_FACTOR);
+        let doubtful_caches = doubtful(&informer.locations, placement, &datasets, &status.clusters);
+        let problem = first_problem(context, placement, doubtful_caches).await?;
+        let cache_check = informer.cache_checks.entry(key.clone()).or_default();
+        cache_check.is_wanted = false;
+        cache_check.is_judged = true;
+        cache_check.not_before = Some(Instant::now() + started.elapsed() * PAUSE_FACTOR);
         problem.unwrap_or_else(|| Readiness::new(Health::Ready, "Cached", "all of its caches serve their datasets"))
     };
     readiness.record(&mut status.conditions, placement.metadata.generation, now);
@@ -95,26 +96,27 @@ fn doubtful<'a>(
     }))
 }
 
-/// Reads the `doubtful` locations in batches, and returns a problem from the first batch that has any, a stalled one if
-/// possible. `None` if all of them satisfy the Placement.
+/// Reads the CacheLocations of `doubtful_caches` in batches, and returns a problem from the first batch that has any, a
+/// stalled one if possible. `None` if all of them satisfy the Placement.
 async fn first_problem(
     context: &PlannerContext,
     placement: &Placement,
-    mut doubtful: Caches<'_>,
+    mut doubtful_caches: Caches<'_>,
 ) -> Result<Option<Readiness>, ObjectError> {
     let prefix = CacheLocation::INFO.prefix();
     loop {
-        let pairs: Vec<_> = doubtful.by_ref().take(BATCH).collect();
-        if pairs.is_empty() {
+        let batch: Vec<_> = doubtful_caches.by_ref().take(BATCH).collect();
+        if batch.is_empty() {
             return Ok(None);
         }
-        let keys: Vec<String> = pairs.iter().map(|(dataset, cluster)| format!("{prefix}{dataset}.{cluster}")).collect();
-        let mut sorted = keys.clone();
-        sorted.sort_unstable();
-        let stored = gather::read(&context.objects, &prefix, &sorted).await?;
+        let keys: Vec<String> = batch.iter().map(|(dataset, cluster)| format!("{prefix}{dataset}.{cluster}")).collect();
+        let mut sorted_keys = keys.clone();
+        sorted_keys.sort_unstable();
+        let stored_locations = gather::read(&context.objects, &prefix, &sorted_keys).await?;
         let mut problems = Vec::new();
-        for ((dataset, cluster), key) in pairs.into_iter().zip(&keys) {
-            let location = stored.get(key).map(|kv| context.objects.decode::<CacheLocation>(kv)).transpose()?;
+        for ((dataset, cluster), key) in batch.into_iter().zip(&keys) {
+            let location =
+                stored_locations.get(key).map(|kv| context.objects.decode::<CacheLocation>(kv)).transpose()?;
             let status = location.and_then(|location| location.object.status);
             problems.extend(health::cache_problem(placement, dataset.name(), cluster.as_str(), status));
         }

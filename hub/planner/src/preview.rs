@@ -61,19 +61,19 @@ impl Preview {
                 Link::INFO,
                 Quota::INFO,
             ];
-            let datasets = Dataset::INFO.prefix();
+            let dataset_prefix = Dataset::INFO.prefix();
             let mut prefixes = Vec::from([EPOCH_KEY, SEEDED_KEY, DELETED_NAMESPACES].map(str::to_owned));
             prefixes.extend(kinds.map(|kind| kind.prefix()));
-            prefixes.extend((!targets.is_empty()).then(|| datasets.clone()));
+            prefixes.extend((!targets.is_empty()).then(|| dataset_prefix.clone()));
             // There may be a million datasets, so decode only those that count for the quota or may lie near a target.
             let namespace_prefix = Dataset::INFO.namespace_prefix(namespace);
-            let keeps = |kv: &KeyValue| {
-                !kv.key.starts_with(&datasets)
+            let should_decode = |kv: &KeyValue| {
+                !kv.key.starts_with(&dataset_prefix)
                     || (has_quota && kv.key.starts_with(&namespace_prefix))
                     || targets.iter().any(|target| String::from_utf8_lossy(&kv.value).contains(&target.bucket))
             };
             let decoders = operations::decoders(operations::KINDS);
-            let informer = Box::new(InformerCache::partial(objects, decoders, &prefixes, &keeps).await?);
+            let informer = Box::new(InformerCache::partial(objects, decoders, &prefixes, &should_decode).await?);
             let overlay = Arc::new(Overlay::new(objects.store.clone()));
             let context = PlannerContext {
                 objects: Objects { store: overlay.clone(), vault: objects.vault.clone() },

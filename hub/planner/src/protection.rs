@@ -28,24 +28,28 @@ pub(super) async fn apply(
     change: &mut Change,
 ) -> Result<(), ObjectError> {
     let rules = informer.rules.of(name, &dataset.metadata);
-    let Actions { start, cancel, .. } = decide(context, informer, (name, dataset), &rules, status);
-    let find =
+    let Actions { start: starts, cancel: names_to_cancel, .. } =
+        decide(context, informer, (name, dataset), &rules, status);
+    let find_migration =
         |operation: &str| informer.operations.get::<DataMigrate>(&(name.namespace().to_owned(), operation.to_owned()));
-    for running in cancel.iter().filter_map(|operation| find(operation)) {
-        change.cancel(context, running.value, running.revision)?;
+    for migration in names_to_cancel.iter().filter_map(|operation| find_migration(operation)) {
+        change.cancel(context, migration.value, migration.revision)?;
     }
-    for start in start {
+    for start in starts {
         let mut operation = start.operation.clone();
         begin(&mut operation.metadata, context.clock.now());
         rules.iter().take(1).for_each(|rule| operation.metadata.inherit_creator(&rule.metadata));
-        let parent = &DatasetUids::from([(dataset.metadata.name.clone(), dataset.metadata.uid.clone())]);
+        let parent_dataset_uids = &DatasetUids::from([(dataset.metadata.name.clone(), dataset.metadata.uid.clone())]);
         let kind = Kind::of::<DataMigrate>();
         let value = child::to_value(&operation)?;
-        match Box::pin(child::create(context, change, &kind, value, Origin::Run { parent })).await? {
+        match Box::pin(child::create(context, change, &kind, value, Origin::Run { parent: parent_dataset_uids }))
+            .await?
+        {
             Ok(()) => {
                 // Record the start in the status, and delete the finished operation that this one replaces.
-                let previous = find(&protection::started(status, &start)).filter(|old| old.value.phase().is_final());
-                previous.into_iter().for_each(|old| change.delete(old.value.key(), old.revision));
+                let replaced_migration =
+                    find_migration(&protection::started(status, &start)).filter(|old| old.value.phase().is_final());
+                replaced_migration.into_iter().for_each(|old| change.delete(old.value.key(), old.revision));
             }
             Err(refused) => protection::not_admitted(status, &start, &refused.why, context.clock.now()),
         }
@@ -63,7 +67,7 @@ fn decide(
     status: &mut DatasetStatus,
 ) -> Actions {
     let mut queue = informer.rule_queue.locked();
-    let before = queue.release(name);
+    let previous_holdings = queue.release(name);
     let tasks = status.protection.iter().flat_map(|protection| &protection.tasks).filter(|task| task.running);
     let task_operations = tasks.filter_map(|task| {
         informer.operations.get::<DataMigrate>(&(name.namespace().to_owned(), task.operation.clone()))
@@ -87,11 +91,11 @@ fn decide(
     let mut actions = protection::plan(&inputs, status);
 
     // Put the dataset back into the Storages' queues, and keep only the starts that get a slot.
-    let running = status.protection.iter().flat_map(|protection| &protection.tasks).filter(|task| task.running);
-    let held = (running.map(|task| task.storage.clone()).collect(), std::mem::take(&mut actions.promised));
-    let requests = actions.start.iter().map(|start| (start.storage.as_str(), start.urgency));
-    let mut granted = queue.enter(name, &before, held, requests).into_iter();
-    actions.start.retain(|_| granted.next() == Some(true));
+    let running_tasks = status.protection.iter().flat_map(|protection| &protection.tasks).filter(|task| task.running);
+    let holdings = (running_tasks.map(|task| task.storage.clone()).collect(), std::mem::take(&mut actions.promised));
+    let slot_requests = actions.start.iter().map(|start| (start.storage.as_str(), start.urgency));
+    let mut slot_grants = queue.enter(name, &previous_holdings, holdings, slot_requests).into_iter();
+    actions.start.retain(|_| slot_grants.next() == Some(true));
     actions
 }
 
@@ -110,26 +114,30 @@ pub(super) async fn reconcile(
     let Some(stored) = informer.rules.get(key) else { return Ok(()) };
     let rule = &stored.value;
     let tally = informer.rules.tally(&stored.value);
-    let datasets = u64::try_from(informer.datasets.chosen(&key.0, &rule.spec.datasets).len()).unwrap_or(u64::MAX);
-    let protected = tally.map_or(0, |tally| tally.met).min(datasets);
-    let unmet: Vec<_> = tally.iter().flat_map(|tally| &tally.unmet).take(NAMED).collect();
-    let missing =
+    let dataset_count = u64::try_from(informer.datasets.chosen(&key.0, &rule.spec.datasets).len()).unwrap_or(u64::MAX);
+    let protected_count = tally.map_or(0, |tally| tally.met).min(dataset_count);
+    let first_problems: Vec<_> = tally.iter().flat_map(|tally| &tally.unmet).take(NAMED).collect();
+    let missing_dataset =
         rule.spec.datasets.names.iter().find(|name| !informer.datasets.contains(&format!("{}/{name}", key.0)));
-    let details: String = unmet.iter().map(|((_, name), why)| format!("; {}: {why}", name.name())).collect();
-    let message = format!("{protected} of {datasets} datasets are protected{details}");
-    let readiness = match (missing, unmet.first()) {
+    let details: String = first_problems.iter().map(|((_, name), why)| format!("; {}: {why}", name.name())).collect();
+    let message = format!("{protected_count} of {dataset_count} datasets are protected{details}");
+    let readiness = match (missing_dataset, first_problems.first()) {
         (_, Some(((Unmet::NeedsUser, _), _))) => Readiness::new(Health::Stalled, "NotMet", message),
         (Some(name), _) => Readiness::new(Health::Reconciling, "NotFound", format!("no dataset {name}")),
-        _ if datasets == 0 => Readiness::new(Health::Reconciling, "NoDatasets", "no dataset matches the selector"),
-        (None, None) if protected == datasets => Readiness::new(Health::Ready, "Protected", message),
+        _ if dataset_count == 0 => Readiness::new(Health::Reconciling, "NoDatasets", "no dataset matches the selector"),
+        (None, None) if protected_count == dataset_count => Readiness::new(Health::Ready, "Protected", message),
         _ => Readiness::new(Health::Reconciling, "Copying", message),
     };
     let observed_generation = rule.metadata.generation;
-    let previous = rule.status.clone().unwrap_or_default();
-    let mut status =
-        CopyRuleStatus { observed_generation, datasets, protected, conditions: previous.conditions.clone() };
+    let previous_status = rule.status.clone().unwrap_or_default();
+    let mut status = CopyRuleStatus {
+        observed_generation,
+        datasets: dataset_count,
+        protected: protected_count,
+        conditions: previous_status.conditions.clone(),
+    };
     readiness.record(&mut status.conditions, observed_generation, context.clock.now());
-    if status != previous {
+    if status != previous_status {
         let mut change = Change::default();
         change.put(context, &CopyRule { status: Some(status), ..rule.clone() }, Some(stored.revision))?;
         change.commit(context).await?;

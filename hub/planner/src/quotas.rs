@@ -58,21 +58,20 @@ pub(super) async fn tick(context: &PlannerContext, informer: &mut InformerCache)
             informer.work_queue.datasets(shares.short.iter().cloned().collect());
         }
     }
-    let mut outdated = Vec::new();
-    for cached in informer.quotas.all() {
-        let spec = &cached.value.spec;
-        let namespace = &cached.value.metadata.namespace;
+    let mut quota_updates = Vec::new();
+    for cached_quota in informer.quotas.all() {
+        let spec = &cached_quota.value.spec;
+        let namespace = &cached_quota.value.metadata.namespace;
         let storage_bytes = spec.storage_bytes.map(|_| informer.datasets.stored_by(namespace));
-        let cache_bytes = spec.cache_bytes.map(|_| with_shares(informer, namespace, |all| all.total));
-        let old_status = cached.value.status.as_ref();
-        if old_status.map_or((None, None), |used| (used.storage_bytes, used.cache_bytes))
-            != (storage_bytes, cache_bytes)
-        {
+        let cache_bytes = spec.cache_bytes.map(|_| with_shares(informer, namespace, |shares| shares.total));
+        let old_status = cached_quota.value.status.as_ref();
+        let old_usage = old_status.map_or((None, None), |status| (status.storage_bytes, status.cache_bytes));
+        if old_usage != (storage_bytes, cache_bytes) {
             let status = Some(QuotaStatus { storage_bytes, cache_bytes, ..old_status.cloned().unwrap_or_default() });
-            outdated.push((Quota { status, ..cached.value.clone() }, cached.revision));
+            quota_updates.push((Quota { status, ..cached_quota.value.clone() }, cached_quota.revision));
         }
     }
-    for (quota, revision) in outdated {
+    for (quota, revision) in quota_updates {
         let mut change = Change::default();
         change.put(context, &quota, Some(revision))?;
         match change.commit(context).await {

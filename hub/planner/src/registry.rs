@@ -26,11 +26,11 @@ pub(super) async fn around(
     informer: &InformerCache,
     places: Vec<Place>,
 ) -> Result<Registry, ObjectError> {
-    let index = informer.datasets.places();
+    let place_index = informer.datasets.places();
     let mut registry = informer.registry.clone();
-    let scopes: Vec<Place> = places.into_iter().flat_map(|place| in_each_scope(informer, place)).collect();
-    let nested: BTreeSet<_> = scopes.iter().flat_map(|place| index.nested_with(place)).collect();
-    for name in &nested {
+    let scoped_places: Vec<Place> = places.into_iter().flat_map(|place| in_each_scope(informer, place)).collect();
+    let nested_datasets: BTreeSet<_> = scoped_places.iter().flat_map(|place| place_index.nested_with(place)).collect();
+    for name in &nested_datasets {
         // Read the whole dataset: judging an overlap of nested paths needs its filters and credentials, which the index
         // does not keep.
         if let Some(stored) = context.objects.get::<Dataset>(name.namespace(), name.name(), Consistency::Stale).await? {
@@ -39,13 +39,15 @@ pub(super) async fn around(
     }
 
     // Add the other directories that could be aliases of these places, and all backup repositories.
-    let loaded: BTreeSet<_> = nested.iter().map(|name| (name.namespace(), name.name())).collect();
-    let scopes: BTreeSet<Place> = scopes.into_iter().map(|place| Place { path: String::new(), ..place }).collect();
-    let beside = scopes.iter().flat_map(|scope| index.directories_beside(scope));
-    registry
-        .occupants
-        .extend(beside.filter(|occupant| !loaded.contains(&(occupant.namespace.as_str(), occupant.name.as_str()))));
-    registry.occupants.extend(informer.repositories.values().filter_map(|at| backup::occupant(&at.value)));
+    let loaded_datasets: BTreeSet<_> = nested_datasets.iter().map(|name| (name.namespace(), name.name())).collect();
+    let scopes: BTreeSet<Place> =
+        scoped_places.into_iter().map(|place| Place { path: String::new(), ..place }).collect();
+    let possible_aliases = scopes.iter().flat_map(|scope| place_index.directories_beside(scope));
+    registry.occupants.extend(
+        possible_aliases
+            .filter(|occupant| !loaded_datasets.contains(&(occupant.namespace.as_str(), occupant.name.as_str()))),
+    );
+    registry.occupants.extend(informer.repositories.values().filter_map(|entry| backup::occupant(&entry.value)));
     Ok(registry)
 }
 
@@ -55,23 +57,23 @@ pub(super) async fn note_mirrored_source(
     context: &PlannerContext,
     informer: &InformerCache,
     dataset: &Dataset,
-    next: &mut DatasetStatus,
+    next_status: &mut DatasetStatus,
 ) -> Result<(), ObjectError> {
     let previous = dataset.status.as_ref();
-    let is_new_spec = previous.map(|previous| previous.observed_generation) != Some(next.observed_generation);
-    let is_noted = next.conditions.iter().any(|condition| condition.kind == SOURCE_IS_MIRROR);
-    let was_scanned = previous.and_then(|previous| previous.scanned_time) != next.scanned_time;
-    if !(was_scanned && (is_new_spec || is_noted)) {
+    let is_new_spec = previous.map(|previous| previous.observed_generation) != Some(next_status.observed_generation);
+    let has_warning = next_status.conditions.iter().any(|condition| condition.kind == SOURCE_IS_MIRROR);
+    let has_new_scan = previous.and_then(|previous| previous.scanned_time) != next_status.scanned_time;
+    if !(has_new_scan && (is_new_spec || has_warning)) {
         return Ok(());
     }
-    let mut nearby = Vec::new();
-    for place in overlaps::source_places(dataset, next) {
+    let mut nearby_datasets = Vec::new();
+    for place in overlaps::source_places(dataset, next_status) {
         for name in informer.datasets.places().copies_around(&place) {
             let stored = context.objects.get::<Dataset>(name.namespace(), name.name(), Consistency::Stale).await?;
-            nearby.extend(stored.map(|stored| stored.object));
+            nearby_datasets.extend(stored.map(|stored| stored.object));
         }
     }
-    overlaps::note_mirrored_source(dataset, next, &nearby, context.clock.now());
+    overlaps::note_mirrored_source(dataset, next_status, &nearby_datasets, context.clock.now());
     Ok(())
 }
 

@@ -19,24 +19,24 @@ pub(super) async fn reconcile(
 ) -> Result<(), ObjectError> {
     let owner = repository_owner(name);
     let mut change = Change::default();
-    let mut work = None;
+    let mut desired_work = None;
     if let Some(current) = informer.repositories.get(name) {
-        let assigned = assignments!(informer, &owner, Repository).next();
+        let assignment = assignments!(informer, &owner, Repository).next();
         let backups = informer.operations.of_kind::<DataBackup>().filter(|backup| backup.spec.repository == name);
         let inputs = repository::Inputs {
             repository: &current.value,
             clusters: &informer.clusters,
             last_backup: backups.filter_map(|backup| backup.status.as_ref()?.operation.finished_time).max(),
-            assigned: assigned.as_ref().map(|assigned| (assigned.cluster, assigned.work)),
-            report: assigned.as_ref().and_then(|assigned| assigned.report),
+            assigned: assignment.as_ref().map(|assignment| (assignment.cluster, assignment.work)),
+            report: assignment.as_ref().and_then(|assignment| assignment.report),
             registry: &informer.registry,
             now: context.clock.now(),
         };
         let mut next = repository::step(&inputs);
         // If the work has preconditions, load the sources and copies near the repository and decide again, so that the
         // model can check for overlaps.
-        let created = next.assignment.as_ref().filter(|(_, work)| work.preconditions.is_some());
-        if let Some(place) = created.and_then(|(cluster, work)| work.endpoint.place(cluster)) {
+        let work_with_preconditions = next.assignment.as_ref().filter(|(_, work)| work.preconditions.is_some());
+        if let Some(place) = work_with_preconditions.and_then(|(cluster, work)| work.endpoint.place(cluster)) {
             let registry = registry::around(context, informer, vec![place]).await?;
             next = repository::step(&repository::Inputs { registry: &registry, ..inputs });
         }
@@ -44,9 +44,9 @@ pub(super) async fn reconcile(
             let updated = BackupRepository { status: Some(next.status), ..current.value.clone() };
             change.put(context, &updated, Some(current.revision))?;
         }
-        work = next.assignment.map(|(cluster, work)| (cluster, Work::Repository(work)));
+        desired_work = next.assignment.map(|(cluster, work)| (cluster, Work::Repository(work)));
     }
-    change.set_work(informer, &owner, &Default::default(), work.as_slice())?;
+    change.set_work(informer, &owner, &Default::default(), desired_work.as_slice())?;
     change.commit(context).await?;
     Ok(())
 }

@@ -41,20 +41,20 @@ async fn check(
     if old.is_some_and(|old| old["spec"] == object["spec"] || old["metadata"]["deletionTimestamp"].is_string()) {
         return Ok(Vec::new());
     }
-    let current = mismatches(objects, info, object).await?;
-    if let Some(fatal) = current.iter().find(|mismatch| mismatch.is_fatal) {
-        let before = match old {
+    let new_mismatches = mismatches(objects, info, object).await?;
+    if let Some(fatal_mismatch) = new_mismatches.iter().find(|mismatch| mismatch.is_fatal) {
+        let old_mismatches = match old {
             Some(old) => mismatches(objects, info, old).await?,
             None => Vec::new(),
         };
-        if !before.iter().any(|mismatch| mismatch.is_fatal) {
+        if !old_mismatches.iter().any(|mismatch| mismatch.is_fatal) {
             let (parent, field) = if is::<Dataset>(info) { ("spec", "mounts") } else { ("metadata", "name") };
             let mut errors = FieldErrors::default();
-            errors.push(&Path::root(parent).key(field), fatal.message.clone());
+            errors.push(&Path::root(parent).key(field), fatal_mismatch.message.clone());
             return Err(AdmissionError::Invalid(errors));
         }
     }
-    Ok(current.into_iter().map(|mismatch| mismatch.message).collect())
+    Ok(new_mismatches.into_iter().map(|mismatch| mismatch.message).collect())
 }
 
 /// Compares a Dataset with its stored runtimes, or a runtime with its stored Dataset. Objects of other kinds have no

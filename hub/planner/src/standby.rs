@@ -23,26 +23,27 @@ pub(super) async fn until_elected(context: &PlannerContext) -> Result<(u64, Info
     let (mut informer, mut watch) = InformerCache::follow(objects, operations::decoders(operations::KINDS)).await?;
     info!("informer cache synced with the store");
     let mut leadership = objects.store.leadership();
-    let mut queued_since = Instant::now();
+    let mut queue_created_at = Instant::now();
     let term = loop {
         let events = tokio::select! {
             biased;
             Ok(term) = async { leadership.wait_for(|leadership| leadership.is_self).await.map(|leadership| leadership.term) } => break term,
             events = watch.next() => events.map_err(watching)?,
         };
-        if queued_since.elapsed() > QUEUE_LIFETIME {
+        if queue_created_at.elapsed() > QUEUE_LIFETIME {
             informer.work_queue = WorkQueue::default();
-            queued_since = Instant::now();
+            queue_created_at = Instant::now();
         }
         events.iter().for_each(|event| informer.apply(objects, event));
         if watch.revision() >= objects.store.revision() {
             tokio::time::sleep(BATCH_INTERVAL).await;
         }
     };
-    // Catch up to the newest revision, so that no write of an earlier leader is missing.
-    let linearizable = ListRequest { prefix: "/".to_owned(), limit: Some(1), ..ListRequest::default() };
-    let latest = objects.store.list(linearizable).await.map_err(watching)?.revision;
-    while watch.revision() < latest {
+    // Catch up to the newest revision, so that no write of an earlier leader is missing. A list is linearizable by
+    // default, so it tells that revision.
+    let revision_probe = ListRequest { prefix: "/".to_owned(), limit: Some(1), ..ListRequest::default() };
+    let latest_revision = objects.store.list(revision_probe).await.map_err(watching)?.revision;
+    while watch.revision() < latest_revision {
         // Wait with a timeout, because a revision may advance the watch without producing an event.
         if let Ok(events) = tokio::time::timeout(Duration::from_secs(1), watch.next()).await {
             events.map_err(watching)?.iter().for_each(|event| informer.apply(objects, event));

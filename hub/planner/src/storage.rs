@@ -33,24 +33,26 @@ pub(super) async fn reconcile(
     };
 
     // Count the copies and bytes. During a drain, the `Drained` condition says whether any copies are left.
-    let previous = storage.status.clone().unwrap_or_default();
-    let StorageUsage { homes, bytes } = informer.datasets.usage(name);
+    let previous_status = storage.status.clone().unwrap_or_default();
+    let StorageUsage { homes: copies, bytes } = informer.datasets.usage(name);
     let orphaned_bytes = informer.orphaned_copies.bytes_in(storage);
     let mut status = StorageStatus {
         observed_generation: storage.metadata.generation,
         used_bytes: bytes.saturating_add(orphaned_bytes),
         orphaned_bytes,
-        homes,
+        homes: copies,
         site: fluvial_model::routing::sites::of_storage(storage),
-        ..previous.clone()
+        ..previous_status.clone()
     };
     if storage.spec.draining {
-        let (is_drained, reason, message) = match homes {
+        let (is_drained, reason, message) = match copies {
             0 => (ConditionStatus::True, "Empty", "it has no copies, and can be deleted".to_owned()),
-            _ if informer.drains.stalled_in(storage) >= homes => {
-                (ConditionStatus::False, STALLED, format!("{homes} copies are left, and cannot move until a user acts"))
-            }
-            _ => (ConditionStatus::False, "Draining", format!("{homes} copies are left")),
+            _ if informer.drains.stalled_in(storage) >= copies => (
+                ConditionStatus::False,
+                STALLED,
+                format!("{copies} copies are left, and cannot move until a user acts"),
+            ),
+            _ => (ConditionStatus::False, "Draining", format!("{copies} copies are left")),
         };
         let condition = Condition {
             kind: DRAINED.to_owned(),
@@ -64,11 +66,11 @@ pub(super) async fn reconcile(
     } else {
         status.conditions.retain(|condition| condition.kind != DRAINED);
     }
-    if status != previous {
-        let mut object = storage.clone();
-        object.status = Some(status);
+    if status != previous_status {
+        let mut updated_storage = storage.clone();
+        updated_storage.status = Some(status);
         let mut change = Change::default();
-        change.put(context, &object, Some(*revision))?;
+        change.put(context, &updated_storage, Some(*revision))?;
         change.commit(context).await?;
     }
     Ok(())

@@ -34,10 +34,10 @@ impl Handler for DataFlow {
     /// Has the model advance the flow from the status of its steps' operations, and adds the writes that start the next
     /// step or cancel running ones.
     async fn plan(&self, context: &PlannerContext, informer: &InformerCache) -> Result<Plan<Self>, ObjectError> {
-        let find = |kind: StepKind, name: &str| {
+        let find_operation = |kind: StepKind, name: &str| {
             informer.operations.find(kind.kind().info.kind, &self.metadata.namespace, name)
         };
-        let mut operations = BTreeMap::new();
+        let mut step_statuses = BTreeMap::new();
         for (step, spec) in self.status.iter().flat_map(|status| &status.steps).zip(&self.spec.steps) {
             // A step that cannot be decoded must not be taken for deleted, so leave the flow unchanged.
             if informer.operations.is_unreadable(spec.kind.kind().info.kind, &self.metadata.namespace, &step.operation)
@@ -45,23 +45,23 @@ impl Handler for DataFlow {
                 return Ok(Plan::new(self.clone()));
             }
             // An operation of the same name that the flow does not own is not one of its steps.
-            if let Some(cached) = find(spec.kind, &step.operation)
+            if let Some(cached) = find_operation(spec.kind, &step.operation)
                 && cached.object.meta().owner_references.iter().any(|owner| owner.uid == self.metadata.uid)
                 && let Some(status) = cached.object.status_value()
             {
-                operations.insert((spec.kind, step.operation.clone()), status);
+                step_statuses.insert((spec.kind, step.operation.clone()), status);
             }
         }
         let now = context.clock.now();
-        let mut next = flow::step(&Inputs { flow: self, operations: &operations, now });
+        let mut next = flow::step(&Inputs { flow: self, operations: &step_statuses, now });
         let mut change = Change::default();
-        if let Some(begin) = &next.begin
+        if let Some(launch) = &next.begin
             && let Err(refused) =
-                create_step(context, &mut change, self, begin, &next.status.operation.dataset_uids).await?
+                create_step(context, &mut change, self, launch, &next.status.operation.dataset_uids).await?
         {
-            flow::refuse(&mut next.status, begin, &refused.why, refused.is_final, now);
+            flow::refuse(&mut next.status, launch, &refused.why, refused.is_final, now);
         }
-        for step in next.cancel.iter().filter_map(|(kind, name)| find(*kind, name)) {
+        for step in next.cancel.iter().filter_map(|(kind, name)| find_operation(*kind, name)) {
             change.cancel(context, &*step.object, step.revision)?;
         }
         Ok(Plan { change, ..Plan::new(Self { status: Some(next.status), ..self.clone() }) })
@@ -83,27 +83,27 @@ async fn create_step(
     context: &PlannerContext,
     change: &mut Change,
     flow: &DataFlow,
-    begin: &StepLaunch,
-    parent: &DatasetUids,
+    launch: &StepLaunch,
+    parent_dataset_uids: &DatasetUids,
 ) -> Result<Result<(), Refused>, ObjectError> {
-    let kind = begin.kind.kind();
+    let kind = launch.kind.kind();
     let namespace = flow.metadata.namespace.as_str();
-    let key = kind.info.key(namespace, &begin.name);
-    let failed = |source| ObjectError::Store { key: key.clone(), source };
-    if let Some(other) = context.objects.store.get(&key, Consistency::Linearizable).await.map_err(failed)? {
+    let key = kind.info.key(namespace, &launch.name);
+    let store_error = |source| ObjectError::Store { key: key.clone(), source };
+    if let Some(entry) = context.objects.store.get(&key, Consistency::Linearizable).await.map_err(store_error)? {
         // If the existing operation is a step of a deleted flow of the same name, garbage collection will remove it, so
         // the refusal is not final.
-        let other: Value = serde_json::from_slice(&other.value).unwrap_or_default();
-        let owner = &other["metadata"]["ownerReferences"][0];
+        let existing_operation: Value = serde_json::from_slice(&entry.value).unwrap_or_default();
+        let owner = &existing_operation["metadata"]["ownerReferences"][0];
         let is_leftover = owner["kind"] == DataFlow::INFO.kind
             && owner["name"] == flow.metadata.name
             && owner["uid"] != flow.metadata.uid;
-        let why = format!("{} {} already exists", kind.info.kind, begin.name);
+        let why = format!("{} {} already exists", kind.info.kind, launch.name);
         return Ok(Err(Refused { why, is_final: !is_leftover }));
     }
     let mut metadata = ObjectMeta {
         namespace: namespace.to_owned(),
-        name: begin.name.clone(),
+        name: launch.name.clone(),
         labels: flow.metadata.inheritable_labels(),
         owner_references: vec![OwnerReference { controller: Some(true), ..flow.as_owner() }],
         ..ObjectMeta::default()
@@ -112,7 +112,7 @@ async fn create_step(
     metadata.inherit_creator(&flow.metadata);
     clock::begin(&mut metadata, context.clock.now());
     let mut object = json!({
-        "apiVersion": kind.info.api_version(), "kind": kind.info.kind, "metadata": metadata, "spec": begin.spec,
+        "apiVersion": kind.info.api_version(), "kind": kind.info.kind, "metadata": metadata, "spec": launch.spec,
     });
     // A step without a priority of its own inherits the flow's.
     if let Some(priority) = flow.spec.common.priority
@@ -134,5 +134,5 @@ async fn create_step(
         Some(awaits) if awaits == "false" => References::Required,
         _ => References::Awaited,
     };
-    child::create(context, change, &kind, object, Origin::Step { references, parent }).await
+    child::create(context, change, &kind, object, Origin::Step { references, parent: parent_dataset_uids }).await
 }

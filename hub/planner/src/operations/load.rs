@@ -27,7 +27,7 @@ impl Handler for DataLoad {
             .is_some_and(|(stored, root)| reads::sources(&stored.object, &informer.storages, root).is_empty());
         // Find the caches that the load can fill: those assigned its version, in clusters that its namespace may use. A
         // load that names no version fills each cache's current version.
-        let mut caches = BTreeMap::new();
+        let mut root_by_cluster = BTreeMap::new();
         let mut cache_reports = BTreeMap::new();
         for cache in dataset.iter().flat_map(|stored| informer.dataset_work.caches(&stored.object.metadata)) {
             let root = if self.spec.version.is_empty() {
@@ -40,30 +40,32 @@ impl Handler for DataLoad {
                 continue;
             }
             let Some(root) = root else { continue };
-            caches.insert(cache.cluster.to_owned(), root.to_owned());
-            cache_reports.extend(cache.report.map(|all| (cache.cluster.to_owned(), all.of_root(root).unwrap_or(all))));
+            root_by_cluster.insert(cache.cluster.to_owned(), root.to_owned());
+            cache_reports
+                .extend(cache.report.map(|report| (cache.cluster.to_owned(), report.of_root(root).unwrap_or(report))));
         }
 
         // Collect the load's current assignments and reports, and let the model decide.
-        let mut assigned = BTreeMap::new();
+        let mut work_by_cluster = BTreeMap::new();
         let mut reports = BTreeMap::new();
         for load in assignments!(informer, &self.metadata.uid, Load) {
-            assigned.insert(load.cluster.to_owned(), load.work.clone());
+            work_by_cluster.insert(load.cluster.to_owned(), load.work.clone());
             reports.extend(load.report.map(|report| (load.cluster.to_owned(), report)));
         }
         let pending_scan =
             dataset_status.and_then(|dataset_status| rescan::pending_scan(dataset_status, &informer.clusters));
-        let unreachable = informer.clusters.iter().filter(|(_, cluster)| cluster.state() == ClusterState::Unreachable);
+        let unreachable_clusters =
+            informer.clusters.iter().filter(|(_, cluster)| cluster.state() == ClusterState::Unreachable);
         let next = load::step(&Inputs {
             operation: self,
             dataset: dataset.as_ref().map(|stored| &stored.object),
             clusters: &informer.clusters.keys().cloned().collect(),
-            unreachable: &unreachable.map(|(name, _)| name.clone()).collect(),
+            unreachable: &unreachable_clusters.map(|(name, _)| name.clone()).collect(),
             pending_scan: pending_scan.as_deref(),
-            caches: &caches,
+            caches: &root_by_cluster,
             is_version_gone,
             cache_reports: &cache_reports,
-            assigned: &assigned,
+            assigned: &work_by_cluster,
             reports: &reports,
             dependency_state: dependencies::dependency_state(informer, OperationKind::DataLoad, self).as_ref(),
             now: context.clock.now(),

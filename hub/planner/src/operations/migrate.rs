@@ -25,12 +25,15 @@ impl Handler for DataMigrate {
     /// to the resulting work.
     async fn plan(&self, context: &PlannerContext, informer: &InformerCache) -> Result<Plan<Self>, ObjectError> {
         let dataset = dataset_of(context, self).await?;
-        let assigned = assignments!(informer, &self.metadata.uid, Migrate).next();
+        let assignment = assignments!(informer, &self.metadata.uid, Migrate).next();
         let (namespace, name) = self.dataset().unwrap_or_default();
         let dataset_name = DatasetName::new(namespace, name);
         // Only a cutover changes the source from which mounts and volumes read.
         let (mounts, volumes) = if self.spec.mode == MigrateMode::Cutover {
-            (informer.mounts_of(&dataset_name).map(|at| &at.value).collect(), volume_clusters(informer, &dataset_name))
+            (
+                informer.mounts_of(&dataset_name).map(|entry| &entry.value).collect(),
+                volume_clusters(informer, &dataset_name),
+            )
         } else {
             (Vec::new(), Vec::new())
         };
@@ -49,8 +52,8 @@ impl Handler for DataMigrate {
             links: &informer.links,
             earlier: order::earlier(self, &due),
             peers: &peers,
-            assigned: assigned.as_ref().map(|assigned| (assigned.cluster, assigned.work)),
-            report: assigned.as_ref().and_then(|assigned| assigned.report),
+            assigned: assignment.as_ref().map(|assignment| (assignment.cluster, assignment.work)),
+            report: assignment.as_ref().and_then(|assignment| assignment.report),
             served: assignments!(informer, &self.metadata.uid, Serve).find_map(|relay| relay.report),
             watches: &watches,
             dependency_state: dependency_state.as_ref(),
@@ -64,10 +67,10 @@ impl Handler for DataMigrate {
         };
         // Limit the copy to the bytes that the storage quota allows. A verification is exempt, because a full quota
         // must not keep a copy from being repaired.
-        let storage = if self.spec.mode == MigrateMode::Verify { None } else { self.target() };
-        if let Some(((_, work), storage)) = next.assignment.as_mut().zip(storage) {
+        let quota_storage = if self.spec.mode == MigrateMode::Verify { None } else { self.target() };
+        if let Some(((_, work), quota_storage)) = next.assignment.as_mut().zip(quota_storage) {
             let dataset_status = inputs.dataset.and_then(|dataset| dataset.status.as_ref());
-            allowance::update(informer, work, storage, dataset_status, &mut next.status.operation);
+            allowance::update(informer, work, quota_storage, dataset_status, &mut next.status.operation);
         }
         // Restrict the work to the folders that the namespace is granted.
         if let Some((cluster, work)) = &mut next.assignment {
@@ -81,7 +84,7 @@ impl Handler for DataMigrate {
         let mut plan = Plan { change, cost: next.charge, remove_finalizer: next.remove_finalizer, ..plan };
         // The dataset's status is written in the same transaction as the operation's, so that the two always agree.
         let Some(Stored { object: mut dataset, revision }) = dataset else { return Ok(plan) };
-        let before = dataset.status.clone();
+        let previous_status = dataset.status.clone();
         if let Some(status) = next.dataset.or_else(|| external::arrived(&plan.operation, self.phase(), &dataset)) {
             dataset.status = Some(status);
         }
@@ -89,7 +92,7 @@ impl Handler for DataMigrate {
         if has_ended && let Some(status) = &mut dataset.status {
             record_migration_end(status, &self.metadata.name, dataset.metadata.generation);
         }
-        if dataset.status != before {
+        if dataset.status != previous_status {
             plan.change.put(context, &dataset, Some(revision))?;
         }
         Ok(plan)

@@ -20,8 +20,10 @@ pub(super) fn hold<O: Handler>(informer: &InformerCache, current: &O, mut plan: 
     if current.is_cancelled() || current.meta().deletion_timestamp.is_some() {
         // An agent that is too old never gets the cancelled work, so it cannot confirm that it has stopped. End the
         // operation without that confirmation. Relays are ignored, as they never need to confirm.
-        let mut awaited = plan.work.iter().filter(|(_, work)| !matches!(work, Work::Serve(_)));
-        if let Some(why) = awaited.find_map(|(cluster, work)| too_old(informer, cluster, &features::needed(work))) {
+        let mut work_to_confirm = plan.work.iter().filter(|(_, work)| !matches!(work, Work::Serve(_)));
+        if let Some(why) =
+            work_to_confirm.find_map(|(cluster, work)| too_old(informer, cluster, &features::needed(work)))
+        {
             let message = format!("stopped, but what it has written may remain, because {why}");
             plan.operation.operation_status_mut().finish(OperationPhase::Cancelled, Reason::Cancelled, &message, now);
             plan.work.clear();
@@ -29,18 +31,20 @@ pub(super) fn hold<O: Handler>(informer: &InformerCache, current: &O, mut plan: 
         }
         return plan;
     }
-    let own_obstacle = plan.work.iter().find_map(|(cluster, work)| too_old(informer, cluster, &features::needed(work)));
-    match own_obstacle {
-        Some(why)
-            if current.phase() == OperationPhase::Pending && informer.work_of(&current.meta().uid).next().is_none() =>
-        {
+    let why_agent_is_too_old =
+        plan.work.iter().find_map(|(cluster, work)| too_old(informer, cluster, &features::needed(work)));
+    let has_not_begun =
+        || current.phase() == OperationPhase::Pending && informer.work_of(&current.meta().uid).next().is_none();
+    match why_agent_is_too_old {
+        Some(why) if has_not_begun() => {
             plan = Plan::new(current.clone());
             let status = plan.operation.operation_status_mut();
             status.observed_generation = current.meta().generation;
             status.wait(why);
         }
-        own_obstacle => {
-            if let Some(why) = own_obstacle.or_else(|| withheld_prerequisite(informer, &plan)) {
+        Some(why) => plan.operation.operation_status_mut().message = why,
+        None => {
+            if let Some(why) = withheld_prerequisite(informer, &plan) {
                 plan.operation.operation_status_mut().message = why;
             }
         }

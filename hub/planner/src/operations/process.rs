@@ -37,24 +37,25 @@ impl Handler for DataProcess {
 
     /// Gathers a job's inputs, has the model decide its next step, and adds the writes to its mounts and datasets.
     async fn plan(&self, context: &PlannerContext, informer: &InformerCache) -> Result<Plan<Self>, ObjectError> {
-        let assigned = assignments!(informer, &self.metadata.uid, Process).next();
-        let report = assigned.as_ref().and_then(|assigned| assigned.report);
+        let assignment = assignments!(informer, &self.metadata.uid, Process).next();
+        let report = assignment.as_ref().and_then(|assignment| assignment.report);
         let mounts = mounts_of(informer, self);
         // While an agent runs the process, no decision depends on the datasets, so they are not read. The exception is
         // a missing mount of a shared dataset, which may mean that the dataset is no longer shared.
-        let is_running = assigned.is_some()
+        let is_running = assignment.is_some()
             && report.is_none_or(|report| matches!(report.phase, ProcessPhase::Waiting | ProcessPhase::Running));
-        let is_settled = self.phase().is_final() || (is_running && !lacks_shared_mount(informer, self));
-        let Named { stored, unshared } = if is_settled { Named::default() } else { datasets(context, self).await? };
+        let can_skip_datasets = self.phase().is_final() || (is_running && !lacks_shared_mount(informer, self));
+        let Named { stored: stored_datasets, unshared } =
+            if can_skip_datasets { Named::default() } else { datasets(context, self).await? };
         let datasets: BTreeMap<_, _> =
-            stored.iter().map(|(name, stored)| (name.clone(), stored.object.clone())).collect();
+            stored_datasets.iter().map(|(name, stored)| (name.clone(), stored.object.clone())).collect();
         // Rank the clusters by how well they can read the main dataset. This is needed only until the job is assigned.
-        let dataset = if assigned.is_none() { datasets.get(&self.main_claim().dataset) } else { None };
-        let cached = datasets.iter().flat_map(|(name, dataset)| {
+        let dataset_to_rank = if assignment.is_none() { datasets.get(&self.main_claim().dataset) } else { None };
+        let cache_clusters = datasets.iter().flat_map(|(name, dataset)| {
             informer.dataset_work.caches(&dataset.metadata).map(|cache| (name.clone(), cache.cluster.to_owned()))
         });
-        let caches = dataset.map(|dataset| caches(context, informer, dataset)).unwrap_or_default();
-        let ranked = dataset.map(|dataset| {
+        let main_caches = dataset_to_rank.map(|dataset| caches(context, informer, dataset)).unwrap_or_default();
+        let ranked_clusters = dataset_to_rank.map(|dataset| {
             let choice = ClusterChoice::default();
             let clusters = &informer.clusters;
             let storages = &informer.storages;
@@ -71,7 +72,7 @@ impl Handler for DataProcess {
                 clusters,
                 storages,
                 links,
-                caches: &caches,
+                caches: &main_caches,
             })
         });
 
@@ -86,17 +87,17 @@ impl Handler for DataProcess {
             clusters: &informer.clusters,
             grants: &informer.registry.grants,
             storages: &informer.storages,
-            ranked: &ranked.unwrap_or_default(),
-            caches: &cached.collect(),
+            ranked: &ranked_clusters.unwrap_or_default(),
+            caches: &cache_clusters.collect(),
             write_tokens: &tokens,
             mounts: &mounts.iter().map(|entry| &entry.value).collect::<Vec<_>>(),
-            assigned: assigned.as_ref().map(|assigned| (assigned.cluster, assigned.work)),
+            assigned: assignment.as_ref().map(|assignment| (assignment.cluster, assignment.work)),
             report,
             dependency_state: dependencies::dependency_state(informer, OperationKind::DataProcess, self).as_ref(),
             now: context.clock.now(),
         });
         // The folders that the job may see are fixed when it is first assigned.
-        if assigned.is_none()
+        if assignment.is_none()
             && let Some((cluster, work)) = &mut next.assignment
         {
             let storages = informer.storages.values().map(|storage| (&storage.spec.cluster, &storage.spec.uri));
@@ -107,24 +108,27 @@ impl Handler for DataProcess {
         let mut plan =
             Plan::new(Self { status: Some(next.status), ..self.clone() }).assign(next.assignment, Work::Process);
         // Create the mounts that the step wants, and delete those that it no longer wants.
-        let is_same_mount = |mount: &DatasetMount, wanted: &JobMount| {
-            mount.metadata.namespace == wanted.namespace && mount.spec == wanted.spec
+        let is_same_mount = |mount: &DatasetMount, job_mount: &JobMount| {
+            mount.metadata.namespace == job_mount.namespace && mount.spec == job_mount.spec
         };
-        for wanted in
-            next.mounts.iter().filter(|wanted| !mounts.iter().any(|entry| is_same_mount(&entry.value, wanted)))
+        for job_mount in
+            next.mounts.iter().filter(|job_mount| !mounts.iter().any(|entry| is_same_mount(&entry.value, job_mount)))
         {
-            if let Some(mount) = mount_of(context, self, wanted, &datasets) {
+            if let Some(mount) = mount_of(context, self, job_mount, &datasets) {
                 plan.change.put(context, &mount, None)?;
             }
         }
-        for entry in mounts.iter().filter(|entry| !next.mounts.iter().any(|wanted| is_same_mount(&entry.value, wanted)))
+        for entry in
+            mounts.iter().filter(|entry| !next.mounts.iter().any(|job_mount| is_same_mount(&entry.value, job_mount)))
         {
             plan.change.delete(entry.value.key(), entry.revision);
         }
         // A process never changes a dataset that another namespace has shared with it.
         for dataset in next.datasets.iter().filter(|dataset| dataset.metadata.namespace == self.metadata.namespace) {
-            if let Some(before) = stored.get(&dataset.metadata.name).filter(|before| before.object != *dataset) {
-                plan.change.put(context, dataset, Some(before.revision))?;
+            if let Some(previous) =
+                stored_datasets.get(&dataset.metadata.name).filter(|previous| previous.object != *dataset)
+            {
+                plan.change.put(context, dataset, Some(previous.revision))?;
             }
         }
         openlineage::enqueue(context, &mut plan.change, self, &plan.operation);
@@ -143,36 +147,38 @@ struct Named {
 /// is listed in `unshared` instead.
 async fn datasets(context: &PlannerContext, process: &DataProcess) -> Result<Named, ObjectError> {
     let claims: BTreeMap<_, _> = process.all_claims().into_iter().map(|claim| (claim.dataset.clone(), claim)).collect();
-    let mut named = Named::default();
-    for (key, claim) in claims {
+    let mut named_datasets = Named::default();
+    for (claimed_name, claim) in claims {
         let stored = match claim.shared() {
             Some((namespace, name)) => {
                 Box::pin(shares::shared_dataset(&context.objects, &process.metadata, namespace, name)).await?
             }
-            None => context.objects.get::<Dataset>(&process.metadata.namespace, &key, Consistency::Stale).await?,
+            None => {
+                context.objects.get::<Dataset>(&process.metadata.namespace, &claimed_name, Consistency::Stale).await?
+            }
         };
         if let Some(stored) = stored {
-            named.stored.insert(key, stored);
+            named_datasets.stored.insert(claimed_name, stored);
         } else if claim.shared().is_some() {
-            named.unshared.insert(key);
+            named_datasets.unshared.insert(claimed_name);
         }
     }
-    Ok(named)
+    Ok(named_datasets)
 }
 
 /// The mounts of a process, in its own namespace and in those of its shared datasets.
 fn mounts_of<'a>(informer: &'a InformerCache, process: &DataProcess) -> Vec<&'a Revisioned<DatasetMount>> {
     let claims = process.all_claims();
-    let others = claims.iter().filter_map(|claim| claim.shared().map(|(namespace, _)| namespace));
-    let namespaces: BTreeSet<&str> = others.chain([process.metadata.namespace.as_str()]).collect();
+    let sharing_namespaces = claims.iter().filter_map(|claim| claim.shared().map(|(namespace, _)| namespace));
+    let namespaces: BTreeSet<&str> = sharing_namespaces.chain([process.metadata.namespace.as_str()]).collect();
     // The name of the first mount is a prefix of the names of all others.
     let prefix = mount_name(process, 0);
     let mut mounts = Vec::new();
     for namespace in namespaces {
         let entries = informer.mounts.range((namespace.to_owned(), prefix.clone())..);
-        let of_process = entries
+        let process_mounts = entries
             .take_while(|((mount_namespace, name), _)| mount_namespace == namespace && name.starts_with(&prefix));
-        mounts.extend(of_process.map(|(_, mount)| mount));
+        mounts.extend(process_mounts.map(|(_, mount)| mount));
     }
     mounts
 }

@@ -41,30 +41,33 @@ fn limit(informer: &InformerCache, pool: SlotPool<'_>) -> Option<u32> {
 }
 
 /// Evaluates the queue of all operations, and returns by uid why each must wait. One that may start has no entry. If
-/// `own` is given, it replaces that operation's cached state.
+/// `replacement` is given, it replaces that operation's cached state.
 fn reasons<'a>(
     informer: &'a InformerCache,
-    own: Option<QueuedOperation<'a>>,
+    replacement: Option<QueuedOperation<'a>>,
     now: Timestamp,
 ) -> BTreeMap<String, String> {
-    let mut taken = Vec::new();
+    let mut taken_slots = Vec::new();
     let mut queue = Vec::new();
     for (_, cached) in informer.operations.iter() {
-        let other = &*cached.object;
+        let operation = &*cached.object;
         // Skip schedules: a schedule shows the status of its latest run, which is counted separately.
-        if other.repeats() || own.as_ref().is_some_and(|own| own.uid == other.meta().uid) {
+        if operation.repeats()
+            || replacement.as_ref().is_some_and(|replacement| replacement.uid == operation.meta().uid)
+        {
             continue;
         }
-        if let Some(starting) = informer.operations.starting.get(&other.meta().uid) {
-            taken.extend(pools(informer, starting));
-        } else if other.phase() == OperationPhase::Executing {
-            taken.extend(pools(informer, &cached.slots));
-        } else if other.status().is_some_and(OperationStatus::is_queued) && !is_closed(informer, &cached.slots, now) {
-            queue.push(waiting(informer, other, &cached.slots));
+        if let Some(starting_slots) = informer.operations.starting.get(&operation.meta().uid) {
+            taken_slots.extend(pools(informer, starting_slots));
+        } else if operation.phase() == OperationPhase::Executing {
+            taken_slots.extend(pools(informer, &cached.slots));
+        } else if operation.status().is_some_and(OperationStatus::is_queued) && !is_closed(informer, &cached.slots, now)
+        {
+            queue.push(waiting(informer, operation, &cached.slots));
         }
     }
-    queue.extend(own);
-    queue_reasons(taken, queue, |pool| limit(informer, pool))
+    queue.extend(replacement);
+    queue_reasons(taken_slots, queue, |pool| limit(informer, pool))
 }
 
 /// Describes an operation as an entry of the queue, which waits for `slots`.

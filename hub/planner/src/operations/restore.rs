@@ -24,40 +24,42 @@ impl Handler for DataRestore {
     /// Writes the restored dataset if the step produces one.
     async fn plan(&self, context: &PlannerContext, informer: &InformerCache) -> Result<Plan<Self>, ObjectError> {
         let dataset = dataset_of(context, self).await?;
-        let assigned = assignments!(informer, &self.metadata.uid, Restore).next();
+        let assignment = assignments!(informer, &self.metadata.uid, Restore).next();
         let inputs = restore::Inputs {
             operation: self,
             dataset: dataset.as_ref().map(|stored| &stored.object),
-            repository: informer.repositories.get(&self.spec.repository).map(|at| &at.value),
+            repository: informer.repositories.get(&self.spec.repository).map(|entry| &entry.value),
             storages: &informer.storages,
             clusters: &informer.clusters,
-            assigned: assigned.as_ref().map(|assigned| (assigned.cluster, assigned.work)),
-            report: assigned.as_ref().and_then(|assigned| assigned.report),
+            assigned: assignment.as_ref().map(|assignment| (assignment.cluster, assignment.work)),
+            report: assignment.as_ref().and_then(|assignment| assignment.report),
             registry: &informer.registry,
             now: context.clock.now(),
         };
         let mut next = restore::step(&inputs);
-        let cluster = match &self.spec.directory {
+        let target_cluster = match &self.spec.directory {
             Some(directory) => Some(&directory.cluster),
             None => informer.storages.get(&self.spec.storage).map(|storage| &storage.spec.cluster),
         };
         // Once the step has chosen the target's URI, load the sources and copies near it and decide again, so that the
         // model can check for overlaps.
-        let is_new = self.status.as_ref().is_none_or(|status| status.uri.is_empty());
-        if is_new && let Some(place) = cluster.and_then(|cluster| Place::new(&next.status.uri, cluster)) {
+        let is_target_new = self.status.as_ref().is_none_or(|status| status.uri.is_empty());
+        if is_target_new
+            && let Some(place) = target_cluster.and_then(|target_cluster| Place::new(&next.status.uri, target_cluster))
+        {
             let registry = registry::around(context, informer, vec![place]).await?;
             next = restore::step(&restore::Inputs { registry: &registry, ..inputs });
         }
-        let mut compares = Vec::new();
-        let mut ops = Vec::new();
-        let begins = self.spec.directory.is_none() && assigned.is_none() && next.assignment.is_some();
+        let mut quota_compares = Vec::new();
+        let mut quota_ops = Vec::new();
+        let begins_storage_restore = self.spec.directory.is_none() && assignment.is_none() && next.assignment.is_some();
         // Check the quota on the number of datasets. A new dataset is counted only when it is created. The same check
         // runs when the restore begins, merely to avoid a futile copy.
-        if dataset.is_none() && (begins || next.dataset.is_some()) {
+        if dataset.is_none() && (begins_storage_restore || next.dataset.is_some()) {
             match quota::admit(&context.objects, &Dataset::INFO, &self.metadata.namespace, &self.spec.dataset).await? {
                 Err(message) => next = restore::over_quota(&inputs, message),
-                Ok(_) if begins => {}
-                Ok(counted) => (compares, ops) = counted,
+                Ok(_) if begins_storage_restore => {}
+                Ok(quota_update) => (quota_compares, quota_ops) = quota_update,
             }
         }
         // Only a restore into a Storage counts against the namespace's quota of stored bytes.
@@ -68,7 +70,7 @@ impl Handler for DataRestore {
         }
         // Record the uid and creation time of each allowed namespace, so that the agent can tell its snapshots from
         // those of another namespace with the same name. Drop the namespaces that do not exist.
-        if assigned.is_none()
+        if assignment.is_none()
             && let Some((_, work)) = &mut next.assignment
             && let Some(names) = &mut work.namespaces
         {
@@ -80,21 +82,21 @@ impl Handler for DataRestore {
         }
         // A directory is a path that the user has named, so the agent must stay within the granted folders.
         if self.spec.directory.is_some()
-            && let Some((cluster, work)) = &mut next.assignment
+            && let Some((target_cluster, work)) = &mut next.assignment
             && !work.copy.cancel
         {
-            informer.boundary(&self.metadata).confine(cluster, &mut work.copy.target);
+            informer.boundary(&self.metadata).confine(target_cluster, &mut work.copy.target);
         }
         let mut plan =
             Plan::new(Self { status: Some(next.status), ..self.clone() }).assign(next.assignment, Work::Restore);
-        plan.change.txn.compares = compares;
-        plan.change.txn.ops = ops;
+        plan.change.txn.compares = quota_compares;
+        plan.change.txn.ops = quota_ops;
         plan.remove_finalizer = next.remove_finalizer;
-        if let Some(mut restored) = next.dataset {
+        if let Some(mut restored_dataset) = next.dataset {
             if dataset.is_none() {
-                restored.metadata.uid = fresh_uid();
+                restored_dataset.metadata.uid = fresh_uid();
             }
-            plan.change.put(context, &restored, dataset.map(|stored| stored.revision))?;
+            plan.change.put(context, &restored_dataset, dataset.map(|stored| stored.revision))?;
         }
         Ok(plan)
     }

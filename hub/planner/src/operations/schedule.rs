@@ -42,12 +42,10 @@ pub(super) async fn reconcile<O: Handler>(
         // Release the hub's finalizers without waiting for the runs, which are garbage-collected and clean up after
         // themselves.
         operation.meta_mut().finalizers.retain(|finalizer| !finalizer.starts_with(OWN));
-        match operation.meta().finalizers.is_empty() {
-            true => change.delete(operation.key(), current.revision),
-            false if operation.meta().finalizers != meta.finalizers => {
-                change.put(context, &operation, Some(current.revision))?;
-            }
-            false => {}
+        if operation.meta().finalizers.is_empty() {
+            change.delete(operation.key(), current.revision);
+        } else if operation.meta().finalizers != meta.finalizers {
+            change.put(context, &operation, Some(current.revision))?;
         }
         change.commit(context).await?;
         return Ok(());
@@ -58,16 +56,16 @@ pub(super) async fn reconcile<O: Handler>(
         informer.operations.runs_of(O::INFO.kind, &meta).filter_map(|run| run.typed::<O>()).collect();
     let runs = stored_runs.iter().map(|run| Run { name: &run.value.meta().name, status: run.value.operation_status() });
     let runs: Vec<Run<'_>> = runs.collect();
-    let fresh = Default::default();
+    let empty_status = Default::default();
     let events = events(context, informer, &operation, repetition).await?;
-    let before = operation.operation_status();
+    let previous_status = operation.operation_status();
     let mut next = schedule::step(&Inputs {
         name: &meta.name,
         created: meta.creation_timestamp.unwrap_or_else(|| context.clock.now()),
         generation: meta.generation,
         repetition,
         cancel: operation.is_cancelled(),
-        status: before.unwrap_or(&fresh),
+        status: previous_status.unwrap_or(&empty_status),
         runs: &runs,
         events: &events,
         now: context.clock.now(),
@@ -84,12 +82,12 @@ pub(super) async fn reconcile<O: Handler>(
         && let Err(why) = add_run(context, &mut change, &operation, name).await?
     {
         // Keep the old status so that the run stays due.
-        next.status = before.cloned().unwrap_or_default();
+        next.status = previous_status.cloned().unwrap_or_default();
         let message = format!("the next run cannot start: {why}");
         next.status.set_problem(Some((Reason::RunRefused, &message)), context.clock.now());
         next.status.message = message;
     }
-    if before != Some(&next.status) {
+    if previous_status != Some(&next.status) {
         *operation.operation_status_mut() = next.status;
         change.put(context, &operation, Some(current.revision))?;
     }
@@ -124,23 +122,32 @@ async fn add_run<O: Recurring>(
     name: &str,
 ) -> Result<Result<(), String>, ObjectError> {
     let mut run = recurring.new_run();
-    let owner = recurring.meta();
-    if context.objects.get::<O>(&owner.namespace, name, Consistency::Stale).await?.is_some() {
+    let owner_meta = recurring.meta();
+    if context.objects.get::<O>(&owner_meta.namespace, name, Consistency::Stale).await?.is_some() {
         return Ok(Err(format!("{} {name} already exists", O::INFO.kind)));
     }
-    let meta = run.meta_mut();
-    name.clone_into(&mut meta.name);
-    begin(meta, context.clock.now());
-    meta.inherit_creator(owner);
-    meta.labels = owner.inheritable_labels();
-    meta.labels.insert(RUN_OF.to_owned(), owner.name.clone());
-    meta.annotations.extend(owner.annotations.get(UMASK).map(|value| (UMASK.to_owned(), value.clone())));
-    meta.annotations.extend(owner.annotations.get(CONTINUES).map(|value| (CONTINUES.to_owned(), value.clone())));
-    meta.owner_references = vec![OwnerReference { controller: Some(true), ..recurring.as_owner() }];
-    let parent = &recurring.operation_status().map(|status| status.dataset_uids.clone()).unwrap_or_default();
-    let created =
-        child::create(context, change, &Kind::of::<O>(), child::to_value(&run)?, Origin::Run { parent }).await?;
-    Ok(created.map_err(|refused| refused.why))
+    let run_meta = run.meta_mut();
+    name.clone_into(&mut run_meta.name);
+    begin(run_meta, context.clock.now());
+    run_meta.inherit_creator(owner_meta);
+    run_meta.labels = owner_meta.inheritable_labels();
+    run_meta.labels.insert(RUN_OF.to_owned(), owner_meta.name.clone());
+    run_meta.annotations.extend(owner_meta.annotations.get(UMASK).map(|value| (UMASK.to_owned(), value.clone())));
+    run_meta
+        .annotations
+        .extend(owner_meta.annotations.get(CONTINUES).map(|value| (CONTINUES.to_owned(), value.clone())));
+    run_meta.owner_references = vec![OwnerReference { controller: Some(true), ..recurring.as_owner() }];
+    let parent_dataset_uids =
+        &recurring.operation_status().map(|status| status.dataset_uids.clone()).unwrap_or_default();
+    let outcome = child::create(
+        context,
+        change,
+        &Kind::of::<O>(),
+        child::to_value(&run)?,
+        Origin::Run { parent: parent_dataset_uids },
+    )
+    .await?;
+    Ok(outcome.map_err(|refused| refused.why))
 }
 
 /// Returns one string for each of the operation's event triggers, which describes its current state. The model compares
@@ -151,26 +158,27 @@ async fn events<O: Recurring>(
     operation: &O,
     repetition: &Repetition,
 ) -> Result<Vec<String>, ObjectError> {
-    let mut events = Vec::new();
-    let seen = operation.operation_status().and_then(|status| status.runs.as_ref()).map(|runs| runs.seen.as_slice());
-    for (number, rule) in repetition.trigger.events.iter().enumerate() {
-        let seen = seen.and_then(|seen| seen.get(number)).map(String::as_str).unwrap_or_default();
-        events.push(match rule.event {
+    let mut trigger_states = Vec::new();
+    let last_states =
+        operation.operation_status().and_then(|status| status.runs.as_ref()).map(|runs| runs.seen.as_slice());
+    for (index, rule) in repetition.trigger.events.iter().enumerate() {
+        let last_state = last_states.and_then(|states| states.get(index)).map(String::as_str).unwrap_or_default();
+        trigger_states.push(match rule.event {
             // Keep the last state, so that the trigger does not fire for a dataset that is no longer shared.
             EventKind::CacheBelow | EventKind::SourceChanged if is_unshared(&context.objects, operation).await? => {
-                seen.to_owned()
+                last_state.to_owned()
             }
-            EventKind::ClusterReady => last_transition(informer, rule, ClusterState::Ready, seen),
-            EventKind::ClusterLost => last_transition(informer, rule, ClusterState::Unreachable, seen),
+            EventKind::ClusterReady => last_transition(informer, rule, ClusterState::Ready, last_state),
+            EventKind::ClusterLost => last_transition(informer, rule, ClusterState::Unreachable, last_state),
             EventKind::CacheBelow => below(informer, rule, operation.dataset_of()),
             EventKind::CloudEvent => event_count(&context.objects, &operation.meta().namespace, rule).await?,
             EventKind::SourceChanged => version(&context.objects, operation).await?,
             EventKind::OperationEnded => {
-                ended(informer, &operation.meta().namespace, rule, seen, context.clock.now()).unwrap_or_default()
+                ended(informer, &operation.meta().namespace, rule, last_state, context.clock.now()).unwrap_or_default()
             }
         });
     }
-    Ok(events)
+    Ok(trigger_states)
 }
 
 /// Whether an operation works on a dataset of another namespace that it may no longer read, and so must not observe.
@@ -232,18 +240,27 @@ fn below(informer: &InformerCache, rule: &EventRule, (namespace, name): (&str, &
 }
 
 /// The state of an `OperationEnded` trigger: the uid of the rule's operation, and when that operation or one of its
-/// runs last ended in the expected phase. The time in `seen` is kept if it is later.
-fn ended(informer: &InformerCache, namespace: &str, rule: &EventRule, seen: &str, now: Timestamp) -> Option<String> {
+/// runs last ended in the expected phase. The time in `last_state` is kept if it is later.
+fn ended(
+    informer: &InformerCache,
+    namespace: &str,
+    rule: &EventRule,
+    last_state: &str,
+    now: Timestamp,
+) -> Option<String> {
     let watched = rule.operation.as_ref()?;
     let operation = &*informer.operations.find(watched.kind.as_str(), namespace, &watched.name)?.object;
     // Include the runs, because a recurring operation's own status shows only its newest run.
-    let all =
+    let operation_and_runs =
         informer.operations.runs_of(watched.kind.as_str(), operation.meta()).map(|run| &*run.object).chain([operation]);
-    let expected = all.filter(|operation| operation.phase() == rule.phase.unwrap_or(OperationPhase::Complete));
+    let ended_as_expected =
+        operation_and_runs.filter(|operation| operation.phase() == rule.phase.unwrap_or(OperationPhase::Complete));
     // Ignore times in the future. They come from a wrong clock, and would hide every run that ends before them.
     let is_plausible = |time: &Timestamp| time.duration_since(now) <= schedule::MAX_CLOCK_SKEW;
-    let last = expected.filter_map(|operation| operation.status()?.finished_time).filter(is_plausible).max()?;
+    let last_end =
+        ended_as_expected.filter_map(|operation| operation.status()?.finished_time).filter(is_plausible).max()?;
     let uid = &operation.meta().uid;
-    let seen_time = seen.strip_prefix(uid).and_then(|time| time.trim_start().parse().ok()).filter(is_plausible);
-    Some(format!("{uid} {}", seen_time.map_or(last, |seen| last.max(seen))))
+    let last_seen_end =
+        last_state.strip_prefix(uid).and_then(|time| time.trim_start().parse().ok()).filter(is_plausible);
+    Some(format!("{uid} {}", last_seen_end.map_or(last_end, |time| last_end.max(time))))
 }
