@@ -37,16 +37,17 @@ pub fn register(
     connection: &Connection,
     is_late: &(impl Fn() -> bool + Clone + Send + 'static),
 ) -> rusqlite::Result<()> {
-    let all =
+    let function_tables =
         [cast::FUNCTIONS, format::FUNCTIONS, json::FUNCTIONS, numbers::FUNCTIONS, text::FUNCTIONS, times::FUNCTIONS];
-    for &(name, arguments, function) in all.into_iter().flatten() {
+    for &(name, argument_count, function) in function_tables.into_iter().flatten() {
         let is_late = is_late.clone();
-        connection.create_scalar_function(name, arguments, pure(), move |context| {
-            if (0..context.len()).any(|at| context.get_raw(at) == ValueRef::Null) {
+        connection.create_scalar_function(name, argument_count, pure(), move |context| {
+            if (0..context.len()).any(|index| context.get_raw(index) == ValueRef::Null) {
                 return Ok(Value::Null);
             }
-            let is_large = |at| {
-                matches!(context.get_raw(at), ValueRef::Text(bytes) | ValueRef::Blob(bytes) if bytes.len() > LARGE_ARGUMENT_BYTES)
+            let is_large = |index| match context.get_raw(index) {
+                ValueRef::Text(bytes) | ValueRef::Blob(bytes) => bytes.len() > LARGE_ARGUMENT_BYTES,
+                _ => false,
             };
             if (0..context.len()).any(is_large) && is_late() {
                 return Err(rusqlite::Error::SqliteFailure(ffi::Error::new(ffi::SQLITE_INTERRUPT), None));

@@ -60,15 +60,17 @@ impl Interval {
         let mut sum = Self::default();
         loop {
             // Split off the next term: a number and the name of its unit, which may be absent.
-            let (number, after) = rest.split_at(rest.find(|c| !"+-.:0123456789".contains(c)).unwrap_or(rest.len()));
-            let after = after.trim_start();
-            let (name, after) = after.split_at(after.find(|c: char| !c.is_alphabetic()).unwrap_or(after.len()));
-            rest = after.trim_start_matches([' ', ',']);
-            sum = sum.plus(match name {
+            let (number, after_number) =
+                rest.split_at(rest.find(|c| !"+-.:0123456789".contains(c)).unwrap_or(rest.len()));
+            let after_number = after_number.trim_start();
+            let name_length = after_number.find(|c: char| !c.is_alphabetic()).unwrap_or(after_number.len());
+            let (unit_name, after_unit) = after_number.split_at(name_length);
+            rest = after_unit.trim_start_matches([' ', ',']);
+            sum = sum.plus(match unit_name {
                 "" if number.contains(':') => Self::clock(number)?,
                 // A final number without a unit counts seconds.
                 "" if rest.is_empty() => Self::new(0, 0, SECOND).times(number.parse().ok()?)?,
-                _ => match (unit(name)?.1, number.parse::<f64>().ok()?) {
+                _ => match (unit(unit_name)?.1, number.parse::<f64>().ok()?) {
                     // A fraction of a year is rounded to whole months, and does not carry over into days.
                     (years, count) if years.months >= 12 => years.scale(|part| (part * count).round_ties_even())?,
                     (length, count) => length.times(count)?,
@@ -128,20 +130,22 @@ impl fmt::Display for Interval {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut parts = Vec::new();
         // As in PostgreSQL, a positive part has a plus sign only after a negative part.
-        let mut plus = "";
-        for (count, name) in [(self.months / 12, "year"), (self.months % 12, "mon"), (self.days, "day")] {
+        let mut positive_sign = "";
+        for (count, unit_name) in [(self.months / 12, "year"), (self.months % 12, "mon"), (self.days, "day")] {
             if count != 0 {
-                let sign = if count < 0 { "" } else { plus };
-                parts.push(format!("{sign}{count} {name}{}", if count == 1 { "" } else { "s" }));
-                plus = if count < 0 { "+" } else { "" };
+                let sign = if count < 0 { "" } else { positive_sign };
+                parts.push(format!("{sign}{count} {unit_name}{}", if count == 1 { "" } else { "s" }));
+                positive_sign = if count < 0 { "+" } else { "" };
             }
         }
         let time = self.microseconds;
         if time != 0 || parts.is_empty() {
             let [hours, minutes, seconds, fraction] =
                 [time / HOUR, time / MINUTE % 60, time / SECOND % 60, time % SECOND].map(i64::abs);
-            let text =
-                format!("{}{hours:02}:{minutes:02}:{seconds:02}.{fraction:06}", if time < 0 { "-" } else { plus });
+            let text = format!(
+                "{}{hours:02}:{minutes:02}:{seconds:02}.{fraction:06}",
+                if time < 0 { "-" } else { positive_sign }
+            );
             parts.push(text.trim_end_matches('0').trim_end_matches('.').into());
         }
         out.write_str(&parts.join(" "))

@@ -74,31 +74,31 @@ impl TableWriter {
     /// # Errors
     /// If a value does not have its column's type.
     pub fn push(&mut self, row: &Row<'_>) -> Result<Option<Part>> {
-        let mut full = None;
+        let mut full_part = None;
         if self.file.bytes_written() >= self.part_bytes {
-            full = Some(std::mem::replace(self, Self::new(self.table, self.part_bytes)?).finish()?);
+            full_part = Some(std::mem::replace(self, Self::new(self.table, self.part_bytes)?).finish()?);
         }
         for (index, (column, buffer)) in self.table.columns.iter().zip(&mut self.buffers).enumerate() {
-            let mismatch = || {
+            let type_error = || {
                 ParquetError::General(format!(
                     "a value of {}.{} is not {:?}",
                     self.table.name, column.name, column.kind
                 ))
             };
-            let value = row.get_ref(index).map_err(|_| mismatch())?;
+            let value = row.get_ref(index).map_err(|_| type_error())?;
             match (column.kind, value) {
                 (_, ValueRef::Null) => {}
                 (ColumnType::Integer, ValueRef::Integer(number)) => buffer.integers.push(number),
                 (ColumnType::Real, ValueRef::Integer(number)) => buffer.reals.push(number as f64),
                 (ColumnType::Real, ValueRef::Real(number)) => buffer.reals.push(number),
                 (ColumnType::Time, _) => {
-                    buffer.integers.push(value.as_str().ok().and_then(time).ok_or_else(mismatch)?.as_microsecond());
+                    buffer.integers.push(value.as_str().ok().and_then(time).ok_or_else(type_error)?.as_microsecond());
                 }
                 (ColumnType::Text, ValueRef::Text(text)) => {
                     self.buffered_bytes += text.len();
                     buffer.texts.push(text.to_vec().into());
                 }
-                _ => return Err(mismatch()),
+                _ => return Err(type_error()),
             }
             buffer.levels.push((value != ValueRef::Null).into());
             // Estimate the fixed memory of any value by that of the largest kind, the handle of a text.
@@ -108,7 +108,7 @@ impl TableWriter {
         if self.buffered_bytes >= self.part_bytes {
             self.write_row_group()?;
         }
-        Ok(full)
+        Ok(full_part)
     }
 
     /// Returns the last file. For an empty table, that file has only the schema.

@@ -99,8 +99,8 @@ impl Query {
     /// limit.
     pub fn collect(&self, statement: &mut Statement<'_>) -> rusqlite::Result<Result<ResultSet>> {
         let mut result = ResultSet::default();
-        for (at, column) in statement.columns().enumerate() {
-            let kind = self.translation.column_type(at, column.name());
+        for (index, column) in statement.columns().enumerate() {
+            let kind = self.translation.column_type(index, column.name());
             result.columns.push((column.name().to_owned(), kind.or_else(|| Type::named(column.decl_type()?))));
         }
         // Without parameters, the caller has asked only for the columns.
@@ -111,7 +111,7 @@ impl Query {
 
         // Read the rows, and reserve their memory in the user's budget as the result grows.
         let Limits { rows: max_rows, bytes: max_bytes, .. } = self.limits;
-        let mut bytes = 0;
+        let mut result_bytes = 0;
         let mut memory = self.memory.empty(RESULTS);
         let mut rows = statement.raw_query();
         while let Some(row) = rows.next()? {
@@ -120,7 +120,7 @@ impl Query {
             }
             let mut values = Vec::with_capacity(result.columns.len());
             for index in 0..result.columns.len() {
-                let (value, length) = match row.get_ref(index)? {
+                let (value, heap_bytes) = match row.get_ref(index)? {
                     ValueRef::Null => (Value::Null, 0),
                     ValueRef::Integer(number) => (number.into(), 0),
                     ValueRef::Real(number) => (number.into(), 0),
@@ -128,15 +128,15 @@ impl Query {
                     ValueRef::Blob(bytes) => (bytes.to_vec().into(), bytes.len()),
                 };
                 values.push(value);
-                bytes += size_of::<Value>() + length;
+                result_bytes += size_of::<Value>() + heap_bytes;
                 // Check after each value, because a single row can be very large.
-                if bytes > max_bytes {
+                if result_bytes > max_bytes {
                     return Ok(Err(SqlError::limit(format!(
                         "the answer has more than {max_bytes} bytes; select less"
                     ))));
                 }
             }
-            if let Err(refusal) = memory.resize(bytes) {
+            if let Err(refusal) = memory.resize(result_bytes) {
                 return Ok(Err(refusal.into()));
             }
             result.rows.push(values);

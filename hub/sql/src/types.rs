@@ -162,18 +162,22 @@ impl Type {
 
     /// The common type to which PostgreSQL converts values of both types, or `Unknown` if there is none.
     pub fn common(self, other: Self) -> Self {
+        if self == other {
+            return self;
+        }
         let either_is = |kind: Self| self == kind || other == kind;
+        if self.is_time() && other.is_time() {
+            return if either_is(Self::Time) { Self::Time } else { Self::Timestamp };
+        }
+        if self.is_integer() && other.is_integer() {
+            return if either_is(Self::Integer) { Self::Integer } else { Self::Small };
+        }
+        if self.is_number() && other.is_number() {
+            let decimal_places = self.places().zip(other.places()).map(|(left, right)| left.max(right));
+            return if either_is(Self::Real) { Self::Real } else { Self::Numeric(decimal_places) };
+        }
         match (self, other) {
-            _ if self == other => self,
-            _ if self.is_time() && other.is_time() && either_is(Self::Time) => Self::Time,
-            _ if self.is_time() && other.is_time() => Self::Timestamp,
-            _ if self.is_integer() && other.is_integer() && either_is(Self::Integer) => Self::Integer,
-            _ if self.is_integer() && other.is_integer() => Self::Small,
-            _ if self.is_number() && other.is_number() => {
-                let places = self.places().zip(other.places()).map(|(one, other)| one.max(other));
-                if either_is(Self::Real) { Self::Real } else { Self::Numeric(places) }
-            }
-            (Self::Array(one), Self::Array(other)) => one.common(*other).array(),
+            (Self::Array(element), Self::Array(other_element)) => element.common(*other_element).array(),
             _ => Self::Unknown,
         }
     }

@@ -78,7 +78,7 @@ pub(crate) fn column_type<'a>(expected: Option<Type>, values: impl Iterator<Item
 /// Formats a value of the type `kind` as PostgreSQL prints it. Returns `None` for NULL, and for a value that is not
 /// valid for that type.
 pub(crate) fn to_text(value: &Value, kind: Type, zone: &TimeZone) -> Option<String> {
-    let microseconds = |text| Timestamp::from_microsecond(time(text)?.as_microsecond()).ok();
+    let parse_to_microseconds = |text| Timestamp::from_microsecond(time(text)?.as_microsecond()).ok();
     Some(match (kind, value) {
         (_, Value::Null) => return None,
         (Type::Boolean, Value::Integer(number)) => if *number == 0 { "f" } else { "t" }.into(),
@@ -99,20 +99,20 @@ pub(crate) fn to_text(value: &Value, kind: Type, zone: &TimeZone) -> Option<Stri
         }
         (_, Value::Blob(bytes)) => format!("\\x{}", hex::encode(bytes)),
         (Type::Time, Value::Text(text)) => {
-            let time = ZonedDateTime::new(microseconds(text)?, zone.clone());
+            let time = ZonedDateTime::new(parse_to_microseconds(text)?, zone.clone());
             time.strftime("%F %T%.f%:z").to_string().trim_end_matches(":00").into()
         }
-        (Type::Timestamp, Value::Text(text)) => microseconds(text)?.strftime("%F %T%.f").to_string(),
+        (Type::Timestamp, Value::Text(text)) => parse_to_microseconds(text)?.strftime("%F %T%.f").to_string(),
         (Type::Array(element), Value::Text(text)) => {
             // An array is printed as `{a,b}`. An item is quoted if it could otherwise be misread.
             let is_special = |c: char| c.is_ascii_whitespace() || "{},\"\\".contains(c);
-            let item = |value: &Value| match to_text(value, *element, zone) {
+            let item_text = |value: &Value| match to_text(value, *element, zone) {
                 Some(text) if text.is_empty() || text.eq_ignore_ascii_case("null") || text.contains(is_special) => {
                     format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\""))
                 }
                 text => text.unwrap_or_else(|| "NULL".into()),
             };
-            format!("{{{}}}", elements(text)?.iter().map(item).collect::<Vec<_>>().join(","))
+            format!("{{{}}}", elements(text)?.iter().map(item_text).collect::<Vec<_>>().join(","))
         }
         (_, Value::Text(text)) => text.clone(),
     })
@@ -131,21 +131,25 @@ pub(crate) fn fixed_point(number: f64, places: usize) -> String {
 
 /// Encodes a non-NULL value in PostgreSQL's text or binary format. Returns `None` if the value does not fit the type
 /// `kind`.
-pub(crate) fn encode<'a>(value: &'a Value, kind: Type, binary: bool, zone: &TimeZone) -> Option<Cow<'a, [u8]>> {
-    let since_epoch = |text| Some(time(text)?.as_microsecond() - EPOCH);
+pub(crate) fn encode<'a>(value: &'a Value, kind: Type, is_binary: bool, zone: &TimeZone) -> Option<Cow<'a, [u8]>> {
+    let microseconds_since_epoch = |text| Some(time(text)?.as_microsecond() - EPOCH);
     let bytes = match (kind.sent(), value) {
         (Type::Text | Type::Json, Value::Text(text)) => return Some(text.as_bytes().into()),
         (Type::Integer, Value::Real(number)) if number.fract() != 0.0 => return None,
-        (sent, Value::Text(_) | Value::Blob(_)) if sent.is_number() => return None,
-        (sent, _) if !binary || matches!(sent, Type::Text | Type::Unknown) => to_text(value, kind, zone)?.into(),
+        (wire_type, Value::Text(_) | Value::Blob(_)) if wire_type.is_number() => return None,
+        (wire_type, _) if !is_binary || matches!(wire_type, Type::Text | Type::Unknown) => {
+            to_text(value, kind, zone)?.into()
+        }
         (Type::Bytes, Value::Blob(bytes)) => return Some(bytes.into()),
         (Type::Boolean, Value::Integer(number)) => vec![u8::from(*number != 0)],
         (Type::Integer, Value::Integer(number)) => number.to_be_bytes().into(),
         (Type::Integer, Value::Real(number)) => whole(*number)?.to_be_bytes().into(),
         (Type::Real, Value::Integer(number)) => (*number as f64).to_be_bytes().into(),
         (Type::Real, Value::Real(number)) => number.to_be_bytes().into(),
-        (Type::Time | Type::Timestamp, Value::Text(text)) => since_epoch(text)?.to_be_bytes().into(),
-        (Type::Date, Value::Text(text)) => (since_epoch(text)?.div_euclid(DAY) as i32).to_be_bytes().into(),
+        (Type::Time | Type::Timestamp, Value::Text(text)) => microseconds_since_epoch(text)?.to_be_bytes().into(),
+        (Type::Date, Value::Text(text)) => {
+            (microseconds_since_epoch(text)?.div_euclid(DAY) as i32).to_be_bytes().into()
+        }
         (Type::Interval, Value::Text(text)) => {
             let Interval { months, days, microseconds } = Interval::parse(text)?;
             [&microseconds.to_be_bytes()[..], &days.to_be_bytes(), &months.to_be_bytes()].concat()
@@ -214,13 +218,15 @@ pub(crate) fn from_text(text: &str, kind: Type, zone: &TimeZone) -> Option<Value
 
 /// Decodes a value of the type `info` from PostgreSQL's binary format; `None` if the bytes are not valid for it.
 fn from_binary(mut bytes: &[u8], info: &TypeInfo) -> Option<Value> {
-    let since_epoch = |microseconds: i64| Timestamp::from_microsecond(microseconds.checked_add(EPOCH)?).ok();
+    let to_timestamp = |microseconds: i64| Timestamp::from_microsecond(microseconds.checked_add(EPOCH)?).ok();
     Some(match (info.kind, bytes.len()) {
         _ if info.name == "numeric" => numeric(bytes)?.into(),
         // Binary `jsonb` is a version byte, followed by the text.
         _ if info.name == "jsonb" => from_text(str::from_utf8(bytes.get(1..)?).ok()?, Type::Json, &TimeZone::UTC)?,
-        (Type::Date, 4) => since_epoch(i64::from(bytes.get_i32()).checked_mul(DAY)?)?.strftime("%F").to_string().into(),
-        (Type::Timestamp, 8) => since_epoch(bytes.get_i64())?.strftime("%F %T%.f").to_string().into(),
+        (Type::Date, 4) => {
+            to_timestamp(i64::from(bytes.get_i32()).checked_mul(DAY)?)?.strftime("%F").to_string().into()
+        }
+        (Type::Timestamp, 8) => to_timestamp(bytes.get_i64())?.strftime("%F %T%.f").to_string().into(),
         (Type::Interval, 16) => {
             Interval { microseconds: bytes.get_i64(), days: bytes.get_i32(), months: bytes.get_i32() }
                 .to_string()
@@ -232,7 +238,7 @@ fn from_binary(mut bytes: &[u8], info: &TypeInfo) -> Option<Value> {
         (Type::Small | Type::Integer, length @ (2 | 4 | 8)) => bytes.get_int(length).into(),
         (Type::Real, 4) => bytes.get_f32().into(),
         (Type::Real, 8) => bytes.get_f64().into(),
-        (Type::Time, 8) => since_epoch(bytes.get_i64())?.to_string().into(),
+        (Type::Time, 8) => to_timestamp(bytes.get_i64())?.to_string().into(),
         _ => return None,
     })
 }
@@ -242,19 +248,19 @@ fn from_binary(mut bytes: &[u8], info: &TypeInfo) -> Option<Value> {
 /// The format has four 16-bit fields (digit count, weight, sign and scale), followed by the digits in base 10,000. The
 /// weight is the power of 10,000 of the first digit.
 fn numeric(mut bytes: &[u8]) -> Option<f64> {
-    let mut next = || bytes.try_get_i16().ok().map(i32::from);
-    let count = next()?;
-    let weight = next()?;
-    let sign = next()?;
-    let _scale = next()?;
-    let sign = match sign {
+    let mut next_field = || bytes.try_get_i16().ok().map(i32::from);
+    let digit_count = next_field()?;
+    let weight = next_field()?;
+    let sign_code = next_field()?;
+    let _scale = next_field()?;
+    let sign = match sign_code {
         0 => "",
         0x4000 => "-",
         _ => return None,
     };
     // Write the number in decimal with an exponent, and parse that. Each base-10,000 digit takes four decimal digits.
-    let digits: String = (0..count).map(|_| Some(format!("{:04}", next()?))).collect::<Option<_>>()?;
-    format!("{sign}0{digits}e{}", 4 * (weight + 1 - count)).parse().ok()
+    let digits: String = (0..digit_count).map(|_| Some(format!("{:04}", next_field()?))).collect::<Option<_>>()?;
+    format!("{sign}0{digits}e{}", 4 * (weight + 1 - digit_count)).parse().ok()
 }
 
 /// Formats JSON as PostgreSQL prints `jsonb`, with an object's keys sorted by length and then bytewise. Equal values

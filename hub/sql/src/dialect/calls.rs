@@ -68,11 +68,15 @@ impl Translator<'_> {
         if let Some(value) = self.system_function(&name, &call.args)? {
             return Ok(value);
         }
+        if is_set_function(call) {
+            return refuse(&format!("{name} in this place"), "it in FROM");
+        }
         // Handle the calls that have no ordinary argument list.
-        let list = match &call.args {
-            _ if is_set_function(call) => return refuse(&format!("{name} in this place"), "it in FROM"),
-            FunctionArguments::List(list) if name == "make_interval" => return self.make_interval(&list.args),
-            FunctionArguments::List(list) if call.null_treatment.is_none() => list,
+        let argument_list = match &call.args {
+            FunctionArguments::List(argument_list) if name == "make_interval" => {
+                return self.make_interval(&argument_list.args);
+            }
+            FunctionArguments::List(argument_list) if call.null_treatment.is_none() => argument_list,
             // A bare `user` means a column of that name if there is one, as in the audit log, and otherwise the current
             // user.
             FunctionArguments::None if name == "user" => {
@@ -92,7 +96,7 @@ impl Translator<'_> {
         };
 
         // Translate the arguments.
-        let mut arguments = match &list.args[..] {
+        let mut arguments = match &argument_list.args[..] {
             [FunctionArg::Unnamed(FunctionArgExpr::Wildcard)] => Vec::new(),
             // SQLite cannot count rows of several values, as in `count(DISTINCT (a, b))`, so each row becomes one JSON
             // text.
@@ -100,13 +104,13 @@ impl Translator<'_> {
                 self.found.postgres_spelling = true;
                 vec![Typed::new(format!("json_array({})", joined(&self.expressions(row)?)), Type::Text)]
             }
-            all => self.arguments(&name, &plain_arguments(all)?)?,
+            args => self.arguments(&name, &plain_arguments(args)?)?,
         };
 
         // Translate the clauses. An ordered-set aggregate takes its order from `WITHIN GROUP`, and any other from an
         // `ORDER BY` among its arguments.
         let is_ordered_set = listed(&name, "percentile_cont percentile_disc mode");
-        let order = match (&list.clauses[..], &call.within_group[..], is_ordered_set) {
+        let order = match (&argument_list.clauses[..], &call.within_group[..], is_ordered_set) {
             ([], [], false) => &[][..],
             ([FunctionArgumentClause::OrderBy(order)], [], false) => order,
             ([], order @ [term], true) => {
@@ -118,7 +122,7 @@ impl Translator<'_> {
             _ => return refuse(call, "only its arguments and ORDER BY"),
         };
         let mut modifiers = Modifiers { order: self.order(order, &Columns::default())?, ..Modifiers::default() };
-        if list.duplicate_treatment == Some(DuplicateTreatment::Distinct) {
+        if argument_list.duplicate_treatment == Some(DuplicateTreatment::Distinct) {
             modifiers.distinct = "DISTINCT ";
         }
         if let Some(condition) = &call.filter {
@@ -132,7 +136,7 @@ impl Translator<'_> {
 
         // Choose the translation: an array of percentiles, an emulated aggregate, a scalar function, or else SQLite's
         // own function with these clauses.
-        if let [FunctionArg::Unnamed(FunctionArgExpr::Expr(Expr::Array(fractions)))] = &list.args[..]
+        if let [FunctionArg::Unnamed(FunctionArgExpr::Expr(Expr::Array(fractions)))] = &argument_list.args[..]
             && listed(&name, "percentile_cont percentile_disc")
         {
             return self.percentiles(&name, &arguments[0], &fractions.elem, &modifiers);
@@ -163,8 +167,8 @@ impl Translator<'_> {
     pub(super) fn window(&mut self, window: &WindowSpec) -> Result<String> {
         let (base, exclusion) = base_and_exclusion(window);
         let base = if base.is_empty() { String::new() } else { quote_name(base) };
-        let keys: Vec<String> = self.expressions(&window.partition_by)?.iter().map(Typed::collated).collect();
-        let mut order = self.order(&window.order_by, &Columns::default())?;
+        let partition_keys: Vec<String> = self.expressions(&window.partition_by)?.iter().map(Typed::collated).collect();
+        let order = self.order(&window.order_by, &Columns::default())?;
         let mut frame = String::new();
         if let Some(window_frame) = &window.window_frame {
             // Translate both bounds of the frame. The end defaults to the current row, and only a bound with an offset
@@ -180,8 +184,8 @@ impl Translator<'_> {
                 };
                 let offset = self.expression(offset)?;
                 if window_frame.units == WindowFrameUnits::Range {
-                    let key = window.order_by.first().map(|term| self.expression(&term.expr)).transpose()?;
-                    if key.is_some_and(|key| key.kind.is_temporal()) {
+                    let sort_key = window.order_by.first().map(|term| self.expression(&term.expr)).transpose()?;
+                    if sort_key.is_some_and(|sort_key| sort_key.kind.is_temporal()) {
                         return refuse(
                             &"RANGE over times",
                             "ROWS, or RANGE in seconds with ORDER BY extract(epoch from x)",
@@ -193,8 +197,7 @@ impl Translator<'_> {
             }
             frame = format!(" {} BETWEEN {}{exclusion}", window_frame.units, bounds.join(" AND "));
         }
-        order += &frame;
-        Ok(format!("({base}{}{order})", clause("PARTITION BY", &keys)))
+        Ok(format!("({base}{}{order}{frame})", clause("PARTITION BY", &partition_keys)))
     }
 
     /// Translates a percentile aggregate with several fractions. The result is an array with one percentile per
@@ -215,28 +218,30 @@ impl Translator<'_> {
     /// Translates a PostgreSQL aggregate that SQLite lacks, using SQLite's aggregates and Fluvial's own `fv_`
     /// functions. Returns `None` for any other function.
     fn aggregate(&mut self, name: &str, arguments: &[Typed], modifiers: &Modifiers) -> Result<Option<Typed>> {
-        let Some((first @ Typed { sql: x, kind, .. }, rest)) = arguments.split_first() else { return Ok(None) };
+        let Some((first @ Typed { sql: value_sql, kind, .. }, rest)) = arguments.split_first() else { return Ok(None) };
         let (sql, kind) = match (name, rest) {
             ("sum" | "avg", []) if *kind == Type::Interval && modifiers.distinct.is_empty() => {
                 // The parts of an interval do not convert into each other exactly, so each is summed separately.
-                let parts =
-                    ["months", "days", "microseconds"].map(|part| modifiers.apply("sum", &format!("fv_{part}({x})")));
+                let parts = ["months", "days", "microseconds"]
+                    .map(|part| modifiers.apply("sum", &format!("fv_{part}({value_sql})")));
                 let sum = format!("fv_interval({})", parts.join(", "));
                 if name == "sum" {
                     (sum, *kind)
                 } else {
-                    (format!("fv_interval_divide({sum}, {})", modifiers.apply("count", x)), *kind)
+                    (format!("fv_interval_divide({sum}, {})", modifiers.apply("count", value_sql)), *kind)
                 }
             }
             // Booleans are 0 and 1 in SQLite, so the minimum is their conjunction and the maximum their disjunction.
-            ("bool_and" | "every", []) => (modifiers.apply("min", x), Type::Boolean),
-            ("bool_or", []) => (modifiers.apply("max", x), Type::Boolean),
+            ("bool_and" | "every", []) => (modifiers.apply("min", value_sql), Type::Boolean),
+            ("bool_or", []) => (modifiers.apply("max", value_sql), Type::Boolean),
             ("array_agg", []) | ("string_agg", [_]) if name == "array_agg" || !modifiers.distinct.is_empty() => {
                 // PostgreSQL finds distinct values by sorting, so sort them here too to give the same order.
-                let sorts = !modifiers.distinct.is_empty() && modifiers.order.is_empty();
-                let order = if sorts { format!(" ORDER BY {} NULLS LAST", first.collated()) } else { String::new() };
+                let needs_sorting = !modifiers.distinct.is_empty() && modifiers.order.is_empty();
+                let order =
+                    if needs_sorting { format!(" ORDER BY {} NULLS LAST", first.collated()) } else { String::new() };
                 // Without any rows, PostgreSQL returns NULL where SQLite returns an empty array.
-                let array = format!("nullif({}, '[]')", modifiers.apply("json_group_array", &format!("{x}{order}")));
+                let array =
+                    format!("nullif({}, '[]')", modifiers.apply("json_group_array", &format!("{value_sql}{order}")));
                 match rest {
                     [separator] => (
                         format!(
@@ -258,24 +263,24 @@ impl Translator<'_> {
                 self.json(format!("nullif({}, '{{}}')", modifiers.apply("json_group_object", &as_json(arguments))))?,
                 Type::Json,
             ),
-            ("mode", []) => (modifiers.apply("fv_mode", &format!("{x}, 0")), *kind),
+            ("mode", []) => (modifiers.apply("fv_mode", &format!("{value_sql}, 0")), *kind),
             ("percentile_cont" | "percentile_disc", [fraction]) => {
                 if fraction.kind.element().is_some() {
                     return refuse(&"this array of percentiles", "array[0.5, 0.9]");
                 }
-                let result = match kind {
+                let result_type = match kind {
                     _ if name == "percentile_disc" || *kind == Type::Interval => *kind,
                     _ if kind.is_number() => Type::Real,
                     _ => return Err(mismatch(name, &arguments[..1])),
                 };
                 let fraction = self.convert(fraction.clone(), Type::Real)?.sql;
-                (modifiers.apply(&format!("fv_{name}"), &format!("{x}, {fraction}")), result)
+                (modifiers.apply(&format!("fv_{name}"), &format!("{value_sql}, {fraction}")), result_type)
             }
             ("stddev" | "stddev_samp" | "stddev_pop" | "variance" | "var_samp" | "var_pop", []) => {
-                let x = self.convert(first.clone(), Type::Numeric(None))?.sql;
+                let value_sql = self.convert(first.clone(), Type::Numeric(None))?.sql;
                 // `fv_variance` divides by the count minus this correction: 1 for a sample, and 0 for a population.
                 let correction = u8::from(!name.ends_with("pop"));
-                let variance = modifiers.apply("fv_variance", &format!("{x}, {correction}"));
+                let variance = modifiers.apply("fv_variance", &format!("{value_sql}, {correction}"));
                 (
                     if name.starts_with("var") { variance } else { format!("sqrt({variance})") },
                     kind.common(Type::Numeric(None)),
@@ -290,12 +295,12 @@ impl Translator<'_> {
     /// Translates a call of a scalar function whose arguments are already translated.
     pub(super) fn call(&mut self, name: &str, mut arguments: Vec<Typed>) -> Result<Typed> {
         let is_native = native_type(name).is_some() || listed(name, OF_NUMBERS);
-        let is_pattern = name == "substr"
+        let is_substring_by_pattern = name == "substr"
             && matches!(&arguments[..], [_, second] if !self.accepts(Type::Real, second) && second.is_untyped());
-        let has_places = name == "trunc" && arguments.len() == 2;
+        let is_trunc_with_places = name == "trunc" && arguments.len() == 2;
         // Under SQLite's rules its own function is used, except for two forms that only PostgreSQL has: `substring`
         // with a pattern, and `trunc` with decimal places.
-        if is_native && !self.is_postgres() && !is_pattern && !has_places {
+        if is_native && !self.is_postgres() && !is_substring_by_pattern && !is_trunc_with_places {
             return self.native(name, arguments, &Modifiers::default());
         }
 
@@ -320,16 +325,16 @@ impl Translator<'_> {
             ("extract", [field, time]) => {
                 // PostgreSQL prints seconds with six decimal places and milliseconds with three. The field's plural `s`
                 // is trimmed before matching, so the unit `s` appears here as an empty text and `ms` as `m`.
-                let places = match field.sql.to_ascii_lowercase().trim_matches('\'').trim_end_matches('s') {
+                let decimal_places = match field.sql.to_ascii_lowercase().trim_matches('\'').trim_end_matches('s') {
                     "epoch" | "second" | "sec" | "" if time.kind != Type::Date => 6,
                     "millisecond" | "m" => 3,
                     _ => 0,
                 };
                 self.overloaded("date_part", arguments)
-                    .map(|value| Typed { kind: Type::Numeric(Some(places)), ..value })
+                    .map(|value| Typed { kind: Type::Numeric(Some(decimal_places)), ..value })
             }
-            ("json_build_object" | "jsonb_build_object", all) => {
-                Ok(Typed::new(self.json(format!("json_object({})", as_json(all)))?, Type::Json))
+            ("json_build_object" | "jsonb_build_object", keys_and_values) => {
+                Ok(Typed::new(self.json(format!("json_object({})", as_json(keys_and_values)))?, Type::Json))
             }
             ("timezone", [zone, time]) => self.at_zone(zone, time.clone()),
             ("greatest" | "least", [_, ..]) => self.extreme(if name == "least" { "min" } else { "max" }, arguments),
@@ -351,8 +356,8 @@ impl Translator<'_> {
     /// Passes a call on to SQLite's function of the same name, and infers its result type. Refuses a function that is
     /// listed in `ADVICE`. An unknown function is left for SQLite to report.
     fn native(&mut self, name: &str, mut arguments: Vec<Typed>, modifiers: &Modifiers) -> Result<Typed> {
-        if let Some((_, instead)) = ADVICE.iter().find(|(names, _)| listed(name, names)) {
-            return refuse(&format!("{name}()"), instead);
+        if let Some((_, alternative)) = ADVICE.iter().find(|(names, _)| listed(name, names)) {
+            return refuse(&format!("{name}()"), alternative);
         }
         if listed(name, OF_NUMBERS) && arguments.iter().any(|argument| argument.kind.is_temporal()) {
             return Err(mismatch(name, &arguments));
@@ -360,47 +365,49 @@ impl Translator<'_> {
         // These forms exist only in SQLite, which is evidence that the statement was written for it.
         self.found.sqlite_spelling |=
             listed(name, "total char") || (listed(name, "min max date") && arguments.len() > 1);
-        let first = arguments.first().map_or(Type::Unknown, |first| first.kind);
+        let first_type = arguments.first().map_or(Type::Unknown, |argument| argument.kind);
         // SQLite knows no result types, so derive the type here for the expressions that use this call.
         let kind = match (name, &mut arguments[..]) {
             // SQLite's `coalesce` needs at least two arguments, whereas PostgreSQL's accepts one.
-            ("coalesce" | "ifnull", [only]) => return Ok(only.clone()),
-            ("coalesce" | "ifnull", all) | ("iif" | "if", [_, all @ ..]) => self.unify(all)?,
-            ("min" | "max", [only]) => {
-                only.sql = only.collated();
-                first
+            ("coalesce" | "ifnull", [value]) => return Ok(value.clone()),
+            ("coalesce" | "ifnull", values) | ("iif" | "if", [_, values @ ..]) => self.unify(values)?,
+            ("min" | "max", [value]) => {
+                value.sql = value.collated();
+                first_type
             }
-            ("min" | "max" | "nullif", all) => {
-                let kind = self.unify(all)?;
-                self.align(all)?;
-                if name == "nullif" && first.is_integer() == kind.is_integer() && !kind.is_time() {
-                    first
+            ("min" | "max" | "nullif", values) => {
+                let kind = self.unify(values)?;
+                self.align(values)?;
+                if name == "nullif" && first_type.is_integer() == kind.is_integer() && !kind.is_time() {
+                    first_type
                 } else {
                     kind
                 }
             }
             ("lag" | "lead", [value, _, default]) => {
-                let mut both = [value.clone(), default.clone()];
-                let kind = self.unify(&mut both)?;
-                [*value, *default] = both;
+                let mut value_and_default = [value.clone(), default.clone()];
+                let kind = self.unify(&mut value_and_default)?;
+                [*value, *default] = value_and_default;
                 kind
             }
-            ("lag" | "lead" | "first_value" | "last_value" | "nth_value", _) => first,
-            ("sum", _) if first == Type::Integer && self.is_postgres() => Type::Numeric(Some(0)),
-            ("sum", _) => first.common(Type::Integer),
-            ("avg", _) if first.is_number() && self.is_postgres() => first.common(Type::Numeric(None)),
+            ("lag" | "lead" | "first_value" | "last_value" | "nth_value", _) => first_type,
+            ("sum", _) if first_type == Type::Integer && self.is_postgres() => Type::Numeric(Some(0)),
+            ("sum", _) => first_type.common(Type::Integer),
+            ("avg", _) if first_type.is_number() && self.is_postgres() => first_type.common(Type::Numeric(None)),
             ("sign", _) if self.is_postgres() => {
-                if matches!(first, Type::Numeric(_)) {
+                if matches!(first_type, Type::Numeric(_)) {
                     Type::Numeric(Some(0))
                 } else {
                     Type::Real
                 }
             }
             ("log", [_, _]) if self.is_postgres() => Type::Numeric(None),
-            ("log" | "ln" | "sqrt" | "power" | "pow", _) if matches!(first, Type::Numeric(_)) => Type::Numeric(None),
-            ("abs" | "floor" | "ceil" | "ceiling" | "trunc", _) => first.common(Type::Small),
-            ("concat" | "concat_ws" | "string_agg", all) => {
-                for argument in all {
+            ("log" | "ln" | "sqrt" | "power" | "pow", _) if matches!(first_type, Type::Numeric(_)) => {
+                Type::Numeric(None)
+            }
+            ("abs" | "floor" | "ceil" | "ceiling" | "trunc", _) => first_type.common(Type::Small),
+            ("concat" | "concat_ws" | "string_agg", values) => {
+                for argument in values {
                     *argument = self.printed(argument.clone())?;
                 }
                 Type::Text
@@ -460,36 +467,36 @@ impl Translator<'_> {
         if !SIGNATURES.iter().any(|(names, ..)| listed(name, names)) {
             return refuse(&format!("the operator {name}"), "one of those in the manual's SQL reference");
         }
-        let (parameters, result, template) =
+        let (parameters, result_type, template) =
             self.signature(name, &arguments).ok_or_else(|| mismatch(name, &arguments))?;
-        let has = |kind| arguments.iter().any(|argument| argument.kind == kind);
+        let has_argument_of = |kind| arguments.iter().any(|argument| argument.kind == kind);
         // If no time among the arguments has a zone, compute in UTC and return a time without a zone. The third
         // argument of `date_trunc` names a zone itself.
-        let is_zoneless =
-            !has(Type::Time) && (has(Type::Timestamp) || (has(Type::Date) && listed(name, "+ - date_part")));
-        let is_zoneless = is_zoneless && (name, arguments.len()) != ("date_trunc", 3);
+        let lacks_zoned_time = !has_argument_of(Type::Time)
+            && (has_argument_of(Type::Timestamp) || (has_argument_of(Type::Date) && listed(name, "+ - date_part")));
+        let is_zoneless = lacks_zoned_time && (name, arguments.len()) != ("date_trunc", 3);
         for (argument, &parameter) in arguments.iter_mut().zip(parameters) {
             if argument.is_untyped() || parameter == Type::Time {
                 let kind = if parameter == Type::Time && is_zoneless { Type::Timestamp } else { parameter };
                 *argument = self.convert(argument.clone(), kind)?;
             }
         }
-        let sql = expand(template, &mut |mark| {
+        let sql = expand(template, &mut |placeholder| {
             // `#0` to `#3` are the arguments, `#t` is the first argument's type, and `#z` is the time zone.
-            Ok(match mark.parse::<usize>() {
-                Ok(at) => arguments[at].sql.clone(),
-                Err(_) if mark == "t" => arguments[0].kind.code().to_string(),
+            Ok(match placeholder.parse::<usize>() {
+                Ok(index) => arguments[index].sql.clone(),
+                Err(_) if placeholder == "t" => arguments[0].kind.code().to_string(),
                 Err(_) if is_zoneless => sql_literal("UTC"),
                 Err(_) => self.zone(),
             })
         })?;
         // If the arguments had no time zone, convert a resulting instant back into a time without a zone.
-        if !is_zoneless || result != Type::Time {
-            return Ok(Typed::new(sql, result));
+        if !is_zoneless || result_type != Type::Time {
+            return Ok(Typed::new(sql, result_type));
         }
-        let [from, to] =
-            [result, Type::Timestamp].map(|kind| if name == "generate_series" { kind.array() } else { kind }.code());
-        Ok(Typed::new(format!("fv_cast({sql}, {from}, {to}, 'UTC')"), Type::Timestamp))
+        let [from_code, to_code] = [result_type, Type::Timestamp]
+            .map(|kind| if name == "generate_series" { kind.array() } else { kind }.code());
+        Ok(Typed::new(format!("fv_cast({sql}, {from_code}, {to_code}, 'UTC')"), Type::Timestamp))
     }
 
     /// Translates `AT TIME ZONE`, which turns a time without a zone into an instant, and an instant into a local time.

@@ -53,10 +53,10 @@ impl Generator {
 
 /// PostgreSQL's answer to each query, in the query's time zone. The server runs in single-user mode, so it needs no
 /// port and exits at the end of its input.
-fn ask_postgres(rows: &str, queries: &[(String, &str)]) -> Vec<String> {
-    let versions =
+fn ask_postgres(insert_statements: &str, queries: &[(String, &str)]) -> Vec<String> {
+    let bin_folders =
         fs::read_dir("/usr/lib/postgresql").into_iter().flatten().map(|entry| entry.unwrap().path().join("bin"));
-    let bin = versions.filter(|bin| bin.join("initdb").exists()).max().expect("run `tests/bed/install postgresql`");
+    let bin = bin_folders.filter(|bin| bin.join("initdb").exists()).max().expect("run `tests/bed/install postgresql`");
     let folder = tempfile::tempdir_in("/tmp").unwrap();
     let folder = folder.path();
     fs::set_permissions(folder, Permissions::from_mode(0o777)).unwrap();
@@ -64,18 +64,18 @@ fn ask_postgres(rows: &str, queries: &[(String, &str)]) -> Vec<String> {
     // Write a script that creates and fills the tables, and saves each query's answer or error in a file named after
     // the query's index.
     let mut script = Vec::new();
-    for table in TABLES.iter().filter(|table| rows.contains(&format!("into {} ", table.name))) {
+    for table in TABLES.iter().filter(|table| insert_statements.contains(&format!("into {} ", table.name))) {
         let columns: Vec<_> =
             table.columns.iter().map(|column| format!("\"{}\" {}", column.name, Type::from(column.kind))).collect();
         script.push(format!("create table {} ({})", table.name, columns.join(", ")));
     }
     script.push(format!(
-        "{rows} create procedure ask(query text, file text) language plpgsql as $$ begin \
+        "{insert_statements} create procedure ask(query text, file text) language plpgsql as $$ begin \
          execute format('copy (%s) to %L (format csv, header, delimiter %L, null %L, quote %L)', query, file, '|', 'NULL', chr(1)); \
          exception when others then execute format('copy (select %L) to %L', '{FAILED}' || sqlstate || ' ' || sqlerrm, file); end $$"
     ));
-    for (at, (sql, zone)) in queries.iter().enumerate() {
-        script.push(format!("set timezone = '{zone}'; call ask({}, '{}/{at}')", sql_literal(sql), folder.display()));
+    for (index, (sql, zone)) in queries.iter().enumerate() {
+        script.push(format!("set timezone = '{zone}'; call ask({}, '{}/{index}')", sql_literal(sql), folder.display()));
     }
     fs::write(folder.join("script"), script.join("\n") + "\n").unwrap();
 
@@ -93,8 +93,8 @@ fn ask_postgres(rows: &str, queries: &[(String, &str)]) -> Vec<String> {
         let log = String::from_utf8_lossy(&output.stderr);
         assert!(output.status.success() && !log.contains("ERROR"), "{program}: {log}");
     }
-    let read = |at: usize| fs::read_to_string(folder.join(at.to_string())).unwrap().replace('\u{1}', "");
-    (0..queries.len()).map(|at| read(at).strip_suffix('\n').unwrap().to_owned()).collect()
+    let read_answer = |index: usize| fs::read_to_string(folder.join(index.to_string())).unwrap().replace('\u{1}', "");
+    (0..queries.len()).map(|index| read_answer(index).strip_suffix('\n').unwrap().to_owned()).collect()
 }
 
 /// Compares two answers, allowing one difference: this dialect computes fractions as doubles, so last digits and
@@ -116,29 +116,29 @@ fn is_equal(found: &str, expected: &str) -> bool {
 fn each_answer_is_postgresqls_or_an_error_that_says_what_to_write() {
     let seed = std::env::var("FLUVIAL_SQL_SEED").map_or(1, |seed| seed.parse().unwrap());
     let mut generator = Generator::new(seed);
-    let rows: String = (0..16).map(|at| generator.expand("row", 9).replace('#', &format!("{at:02}"))).collect();
+    let rows: String = (0..16).map(|index| generator.expand("row", 9).replace('#', &format!("{index:02}"))).collect();
     let questions: Vec<String> = include_str!("comparison/questions.sql").lines().skip(1).map(Into::into).collect();
-    let generated = (0..GENERATED).map(|at| generator.expand("query", 2 + (at % 2) as u8));
-    let queries: Vec<_> = questions.iter().cloned().chain(generated).zip(ZONES.into_iter().cycle()).collect();
+    let generated_queries = (0..GENERATED).map(|index| generator.expand("query", 2 + (index % 2) as u8));
+    let queries: Vec<_> = questions.iter().cloned().chain(generated_queries).zip(ZONES.into_iter().cycle()).collect();
     let database = catalog(&rows);
     let mut faults = Vec::new();
-    let mut equal = 0;
-    for (at, ((sql, zone), expected)) in queries.iter().zip(ask_postgres(&rows, &queries)).enumerate() {
+    let mut equal_count = 0;
+    for (index, ((sql, zone), expected)) in queries.iter().zip(ask_postgres(&rows, &queries)).enumerate() {
         let context = Context { zone: TimeZone::get(zone).unwrap(), ..context(Rules::Postgres) };
         match answer(&database, sql, &context) {
-            Ok(found) if is_equal(&found, &expected) => equal += 1,
+            Ok(actual) if is_equal(&actual, &expected) => equal_count += 1,
             // A generated query may be refused, provided that the error says what to write instead.
-            Err(error) if at >= questions.len() && error.message.contains(": write ") => {}
+            Err(error) if index >= questions.len() && error.message.contains(": write ") => {}
             // PostgreSQL reported an integer overflow. The manual documents that this dialect does not.
             Ok(_) if expected.starts_with(&format!("{FAILED}22003")) => {}
-            found => {
-                let found = found.unwrap_or_else(|error| error.message);
-                let first = found.lines().zip(expected.lines()).find(|(one, other)| !is_equal(one, other));
-                let (found, expected) = first.unwrap_or((&found, &expected));
-                faults.push(format!("{sql} in {zone}\n  Fluvial:    {found}\n  PostgreSQL: {expected}"));
+            outcome => {
+                let actual = outcome.unwrap_or_else(|error| error.message);
+                let first_difference = actual.lines().zip(expected.lines()).find(|(one, other)| !is_equal(one, other));
+                let (actual, expected) = first_difference.unwrap_or((&actual, &expected));
+                faults.push(format!("{sql} in {zone}\n  Fluvial:    {actual}\n  PostgreSQL: {expected}"));
             }
         }
     }
     assert!(faults.is_empty(), "seed {seed}:\n{}", faults.join("\n"));
-    assert!(equal * 100 >= queries.len() * 95, "only {equal} of {} were answered", queries.len());
+    assert!(equal_count * 100 >= queries.len() * 95, "only {equal_count} of {} were answered", queries.len());
 }

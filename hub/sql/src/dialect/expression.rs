@@ -109,31 +109,31 @@ fn own_name(expr: &Expr) -> Option<String> {
 
 /// Looks up a column, optionally of `table`, in one scope. Returns `None` if the scope does not have it.
 ///
-/// If the name is ambiguous or the scope's columns are not all known, returns `written`, the reference as the user
+/// If the name is ambiguous or the scope's columns are not all known, returns `original_reference`, as the user
 /// wrote it, for SQLite to resolve.
-fn resolve(scope: &Scope, table: Option<&str>, name: &str, written: &Typed) -> Option<Typed> {
-    let find_table = |wanted: &str| scope.tables.iter().find(|(known, _)| known.eq_ignore_ascii_case(wanted));
+fn resolve(scope: &Scope, table: Option<&str>, name: &str, original_reference: &Typed) -> Option<Typed> {
+    let find_table = |wanted: &str| scope.tables.iter().find(|(table_name, _)| table_name.eq_ignore_ascii_case(wanted));
     let columns = match table {
         Some(table) => &find_table(table)?.1,
         None => &scope.all,
     };
-    let mut matching = columns.known.iter().filter(|(known, _)| known.eq_ignore_ascii_case(name));
-    match (matching.next(), matching.next()) {
+    let mut matching_columns = columns.known.iter().filter(|(column_name, _)| column_name.eq_ignore_ascii_case(name));
+    match (matching_columns.next(), matching_columns.next()) {
         (Some((_, value)), None) => Some(value.clone()),
-        (Some(_), _) if table.is_none() && scope.tables.len() > 1 => Some(written.clone()),
+        (Some(_), _) if table.is_none() && scope.tables.len() > 1 => Some(original_reference.clone()),
         (Some(_), _) => columns.get(name).cloned(),
-        _ if columns.is_open => Some(written.clone()),
+        _ if columns.is_open => Some(original_reference.clone()),
         _ if table.is_some() => None,
         // No column has this name. It may be the alias of a set-returning function, which also names its only column,
         // or an alias from the select list.
         _ => match find_table(name).map(|(_, columns)| &columns.known[..]) {
-            Some([(_, only)]) if only.sql.ends_with(".`value`") => Some(only.clone()),
+            Some([(_, only_column)]) if only_column.sql.ends_with(".`value`") => Some(only_column.clone()),
             // Set-returning functions are translated to `json_each`, whose extra columns would hide an alias of the
             // same name, so use the alias's expression.
             _ if listed(name, "key value type atom id parent fullkey path json root") => {
                 scope.aliases.get(name).cloned()
             }
-            _ => scope.aliases.get(name).map(|value| value.known_as(written.sql.clone())),
+            _ => scope.aliases.get(name).map(|value| value.known_as(original_reference.sql.clone())),
         },
     }
 }
@@ -211,12 +211,12 @@ impl Translator<'_> {
         if qualifiers.is_empty() && name.quote_style.is_none() && listed(&name.value, "current_schema current_role") {
             return self.call(&folded(name), Vec::new());
         }
-        let found = self.find(qualifiers.last(), name);
+        let resolved_column = self.find(qualifiers.last(), name);
         // An unknown name may be the default name that PostgreSQL gives a result column, as in `ORDER BY count`. That
         // is evidence that the statement was written for PostgreSQL.
         self.found.postgres_spelling |=
-            found.is_none() && listed(&name.value, "count sum avg min max round date rank row_number");
-        Ok(found.unwrap_or_else(|| unresolved(qualifiers.last(), name)))
+            resolved_column.is_none() && listed(&name.value, "count sum avg min max round date rank row_number");
+        Ok(resolved_column.unwrap_or_else(|| unresolved(qualifiers.last(), name)))
     }
 
     /// Translates a literal or a parameter such as `$1`, and infers its type.
@@ -227,18 +227,18 @@ impl Translator<'_> {
             Value::Number(digits, _) => {
                 let digits = digits.replace('_', "").to_ascii_lowercase();
                 let (mantissa, exponent) = digits.split_once('e').unwrap_or((&digits, "0"));
-                let places = mantissa.split_once('.').map_or(0, |(_, fraction)| fraction.len() as i64);
+                let fraction_digits = mantissa.split_once('.').map_or(0, |(_, fraction)| fraction.len() as i64);
                 // The exponent shifts the decimal places: `1.25e1` has one.
-                let places = exponent
+                let decimal_places = exponent
                     .parse::<i16>()
                     .ok()
-                    .and_then(|exponent| (places - i64::from(exponent)).max(0).try_into().ok());
+                    .and_then(|exponent| (fraction_digits - i64::from(exponent)).max(0).try_into().ok());
                 let kind = match digits.parse::<i64>() {
                     // As in PostgreSQL, a literal that fits into 32 bits has the smaller integer type.
                     Ok(..=0x7fff_ffff) => Type::Small,
                     Ok(_) => Type::Integer,
                     Err(_) if digits.starts_with("0x") => Type::Integer,
-                    Err(_) if self.is_postgres() => Type::Numeric(places),
+                    Err(_) if self.is_postgres() => Type::Numeric(decimal_places),
                     Err(_) => Type::Real,
                 };
                 Typed::new(digits, kind)
@@ -248,13 +248,14 @@ impl Translator<'_> {
             }
             Value::DollarQuotedString(text) => Typed::literal(&text.value),
             Value::HexStringLiteral(digits) => self.constant(&format!("\\x{digits}"), Type::Bytes)?,
-            Value::Placeholder(mark) => {
-                let number = mark
+            Value::Placeholder(placeholder) => {
+                let number = placeholder
                     .strip_prefix('$')
                     .and_then(|digits| digits.parse().ok())
                     .filter(|number| (1..=MAX_PARAMETERS).contains(number));
-                let number = number
-                    .ok_or_else(|| syntax_error(format!("parameters are $1 to ${MAX_PARAMETERS}, not {mark}")))?;
+                let number = number.ok_or_else(|| {
+                    syntax_error(format!("parameters are $1 to ${MAX_PARAMETERS}, not {placeholder}"))
+                })?;
                 // A parameter's type stays unknown until a use of it determines the type.
                 self.parameters.resize(self.parameters.len().max(number), Type::Unknown);
                 let kind = self.parameters[number - 1];
@@ -344,7 +345,7 @@ impl Translator<'_> {
     /// Translates a cast. Under SQLite's rules, a type that both databases have uses SQLite's `CAST`; otherwise the
     /// value is converted as in PostgreSQL.
     fn cast(&mut self, value: Typed, target: &DataType) -> Result<Typed> {
-        let (name, numbers) = type_name(target);
+        let (name, type_modifiers) = type_name(target);
         // `regclass`, `regtype` and the like are PostgreSQL's ids of system objects.
         if name.starts_with("reg") {
             return Ok(self.object_id(value, &name));
@@ -359,7 +360,8 @@ impl Translator<'_> {
         let is_in_both_databases =
             !name.ends_with("[]") && !kind.is_temporal() && !matches!(kind, Type::Boolean | Type::Json);
         self.found.postgres_spelling |= !is_in_both_databases;
-        if is_in_both_databases && !self.is_postgres() && !(value.kind.is_temporal() && kind.is_number()) {
+        let is_time_to_number = value.kind.is_temporal() && kind.is_number();
+        if is_in_both_databases && !self.is_postgres() && !is_time_to_number {
             let (affinity, kind) = match kind {
                 Type::Bytes => ("blob", kind),
                 Type::Numeric(_) => ("numeric", Type::Unknown),
@@ -367,9 +369,11 @@ impl Translator<'_> {
             };
             return Ok(Typed::new(format!("CAST({} AS {affinity})", value.sql), kind));
         }
+        if name.ends_with("[]") {
+            return self.convert(value, kind.array());
+        }
         // Convert as PostgreSQL does, applying the type's modifiers: the scale of a number or the length of a text.
-        match (kind, &numbers[..]) {
-            _ if name.ends_with("[]") => self.convert(value, kind.array()),
+        match (kind, &type_modifiers[..]) {
             (Type::Numeric(_), []) => {
                 let places = value.kind.places();
                 self.convert(value, Type::Numeric(places))
@@ -443,13 +447,13 @@ impl Translator<'_> {
             }
             _ => return refuse(&format!("a field or a second subscript of {root}"), "one subscript, as in x[1]"),
         };
-        let kind = array.kind;
+        let array_type = array.kind;
         let mut operands = vec![array];
         match subscript {
             Subscript::Index { index } => {
                 operands.push(self.expression(index)?);
                 self.overloaded("[]", operands)
-                    .map(|value| Typed { kind: kind.element().unwrap_or(value.kind), ..value })
+                    .map(|value| Typed { kind: array_type.element().unwrap_or(value.kind), ..value })
             }
             Subscript::Slice { lower_bound, upper_bound, stride: None } => {
                 for (bound, default) in [(lower_bound, 1), (upper_bound, i32::MAX)] {
@@ -458,7 +462,7 @@ impl Translator<'_> {
                         None => Typed::new(default.to_string(), Type::Small),
                     });
                 }
-                self.overloaded("[:]", operands).map(|value| Typed { kind, ..value })
+                self.overloaded("[:]", operands).map(|value| Typed { kind: array_type, ..value })
             }
             Subscript::Slice { .. } => refuse(&"a slice with a step", "x[2:3]"),
         }

@@ -69,7 +69,7 @@ impl Translator<'_> {
 
     /// Translates one item of `FROM`: a table and the chain of joins that follows it.
     fn joins(&mut self, tables: &TableWithJoins) -> Result<String> {
-        let start = self.scope.all.known.len();
+        let left_start = self.scope.all.known.len();
         let mut sql = self.factor(&tables.relation)?;
         for join in &tables.joins {
             let (side, constraint) = match &join.join_operator {
@@ -80,31 +80,31 @@ impl Translator<'_> {
                 JoinOperator::CrossJoin(on) => ("CROSS", on),
                 _ => return refuse(join, "JOIN, LEFT JOIN or EXISTS"),
             };
-            let middle = self.scope.all.known.len();
-            let table = self.factor(&join.relation)?;
-            let (text, merged_names) = match constraint {
+            let right_start = self.scope.all.known.len();
+            let table_sql = self.factor(&join.relation)?;
+            let (join_sql, merged_names) = match constraint {
                 // A set-returning function becomes `json_each`, whose columns have other names, so it cannot be joined
                 // by column name.
                 JoinConstraint::Natural | JoinConstraint::Using(_)
-                    if self.is_postgres() && (table.starts_with("json_each") || sql.starts_with("json_each")) =>
+                    if self.is_postgres() && (table_sql.starts_with("json_each") || sql.starts_with("json_each")) =>
                 {
                     return refuse(join, "ON");
                 }
-                JoinConstraint::None => (format!(" {side} JOIN {table}"), Vec::new()),
-                JoinConstraint::On(on) => (format!(" {side} JOIN {table} ON {}", self.condition(on)?), Vec::new()),
+                JoinConstraint::None => (format!(" {side} JOIN {table_sql}"), Vec::new()),
+                JoinConstraint::On(on) => (format!(" {side} JOIN {table_sql} ON {}", self.condition(on)?), Vec::new()),
                 JoinConstraint::Using(names) => {
                     let names: Vec<String> = names.iter().map(unqualified).collect();
-                    let quoted: Vec<String> = names.iter().map(|name| quote_name(name)).collect();
-                    (format!(" {side} JOIN {table} USING ({})", quoted.join(", ")), names)
+                    let quoted_names: Vec<String> = names.iter().map(|name| quote_name(name)).collect();
+                    (format!(" {side} JOIN {table_sql} USING ({})", quoted_names.join(", ")), names)
                 }
                 JoinConstraint::Natural => {
-                    let names = self.scope.all.known[..middle].iter().map(|(name, _)| name.clone());
-                    (format!(" NATURAL {side} JOIN {table}"), names.collect())
+                    let names = self.scope.all.known[..right_start].iter().map(|(name, _)| name.clone());
+                    (format!(" NATURAL {side} JOIN {table_sql}"), names.collect())
                 }
                 JoinConstraint::UsingAlias(..) => return refuse(join, "USING without AS"),
             };
-            sql += &text;
-            self.merge(&merged_names, side, start, middle)?;
+            sql += &join_sql;
+            self.merge(&merged_names, side, left_start, right_start)?;
         }
         Ok(sql)
     }
@@ -112,32 +112,39 @@ impl Translator<'_> {
     /// Merges, in the scope, each pair of columns that a `USING` or `NATURAL` join matches into one column.
     ///
     /// `side` is the kind of join, such as `LEFT`. The columns of its left and right operands begin at the indexes
-    /// `start` and `middle`.
-    fn merge(&mut self, names: &[String], side: &str, start: usize, middle: usize) -> Result<()> {
+    /// `left_start` and `right_start`.
+    fn merge(&mut self, names: &[String], side: &str, left_start: usize, right_start: usize) -> Result<()> {
         let is_postgres = self.is_postgres();
-        let all = &mut self.scope.all.known;
+        let scope_columns = &mut self.scope.all.known;
         for name in names.iter().rev() {
-            let find =
-                |columns: &[(String, Typed)]| columns.iter().position(|(known, _)| known.eq_ignore_ascii_case(name));
-            let Some((left, right)) = find(&all[..middle]).zip(find(&all[middle..])) else { continue };
-            let (_, right) = all.remove(middle + right);
-            let (_, merged) = &mut all[left];
+            let position_in = |columns: &[(String, Typed)]| {
+                columns.iter().position(|(column_name, _)| column_name.eq_ignore_ascii_case(name))
+            };
+            let Some((left_index, right_offset)) =
+                position_in(&scope_columns[..right_start]).zip(position_in(&scope_columns[right_start..]))
+            else {
+                continue;
+            };
+            let (_, right_column) = scope_columns.remove(right_start + right_offset);
+            let (_, merged_column) = &mut scope_columns[left_index];
             if is_postgres
-                && merged.kind != right.kind
-                && [merged.kind, right.kind].iter().any(|kind| matches!(kind, Type::Time | Type::Timestamp))
+                && merged_column.kind != right_column.kind
+                && [merged_column.kind, right_column.kind]
+                    .iter()
+                    .any(|kind| matches!(kind, Type::Time | Type::Timestamp))
             {
-                return refuse(&format!("USING ({name}) with {} and {}", merged.kind, right.kind), "ON");
+                return refuse(&format!("USING ({name}) with {} and {}", merged_column.kind, right_column.kind), "ON");
             }
             // The merged column has the right value in a right join, and the left one otherwise. In a full join,
             // SQLite's unqualified column has whichever is not NULL.
             match side {
-                "RIGHT" => *merged = right,
-                "FULL" => merged.sql = quote_name(name),
+                "RIGHT" => *merged_column = right_column,
+                "FULL" => merged_column.sql = quote_name(name),
                 _ => {}
             }
             // PostgreSQL lists the merged columns first.
-            if is_postgres && left >= start {
-                all[start..=left].rotate_right(1);
+            if is_postgres && left_index >= left_start {
+                scope_columns[left_start..=left_index].rotate_right(1);
             }
         }
         Ok(())
@@ -153,19 +160,20 @@ impl Translator<'_> {
             TableFactor::Table { name, alias, args: None, sample: None, .. } => {
                 let Relation { sql, columns } = self.table(name);
                 let name = unqualified(name);
-                let first = self.scope.all.known.len();
+                let first_column = self.scope.all.known.len();
                 let sql = self.provide(sql, columns, alias.as_ref(), &name)?;
                 let table = self.context.tables.iter().find(|table| table.name == name && table.stored);
                 let is_shadowed = self.commons.iter().any(|common| common.name == name);
                 let table = if is_shadowed { None } else { table };
-                let index = table.and_then(|table| table.indexes.first().copied()).unwrap_or_default();
+                let first_index = table.and_then(|table| table.indexes.first().copied()).unwrap_or_default();
                 // Remember the indexed columns that are never NULL, so that `ORDER BY` can use the index for them.
-                let keys = self.scope.all.known[first..].iter().filter(|(_, value)| match value.origin {
-                    Origin::Column("sequence") => true,
-                    Origin::Column(column @ ("namespace" | "name")) => index.contains(&column),
-                    _ => false,
-                });
-                self.scope.keys = keys.map(|(_, value)| value.sql.clone()).collect();
+                let indexed_columns =
+                    self.scope.all.known[first_column..].iter().filter(|(_, value)| match value.origin {
+                        Origin::Column("sequence") => true,
+                        Origin::Column(column @ ("namespace" | "name")) => first_index.contains(&column),
+                        _ => false,
+                    });
+                self.scope.keys = indexed_columns.map(|(_, value)| value.sql.clone()).collect();
                 Ok(sql)
             }
             TableFactor::Table { name, alias, args: Some(list), with_ordinality, .. } => {
@@ -198,15 +206,15 @@ impl Translator<'_> {
     /// to resolve.
     pub(super) fn table(&mut self, name: &ObjectName) -> Relation {
         let (schema, name) = split_name(name);
-        if let Some(common) = self.commons.iter().rfind(|common| schema.is_empty() && common.name == name) {
-            return Relation { sql: common.sql_name.clone(), columns: common.columns.clone() };
+        if let Some(with_query) = self.commons.iter().rfind(|with_query| schema.is_empty() && with_query.name == name) {
+            return Relation { sql: with_query.sql_name.clone(), columns: with_query.columns.clone() };
         }
         // The catalog and `information_schema` both have tables named `tables` and `columns`.
         let table = self.context.tables.iter().find(|table| table.name == name && schema != "information_schema");
         self.found.catalog_table |= table.is_some();
         self.found.system_table |= name.starts_with("pg_") || schema == "information_schema";
         self.found.postgres_spelling |= schema == "public";
-        let known = table.iter().flat_map(|table| table.columns).map(|column| {
+        let known_columns = table.iter().flat_map(|table| table.columns).map(|column| {
             (
                 column.name.into(),
                 Typed { sql: String::new(), kind: column.kind.into(), origin: Origin::Column(column.name) },
@@ -216,7 +224,7 @@ impl Translator<'_> {
             "" | "public" | "pg_catalog" | "information_schema" => quote_name(&name),
             _ => format!("{}.{}", quote_name(&schema), quote_name(&name)),
         };
-        Relation { sql, columns: Columns { known: known.collect(), is_open: table.is_none() } }
+        Relation { sql, columns: Columns { known: known_columns.collect(), is_open: table.is_none() } }
     }
 
     /// Brings the columns of a table or subquery into scope, under its alias or else under `name`, and applies the
@@ -234,14 +242,15 @@ impl Translator<'_> {
             sql = format!("(WITH _renamed{names} AS (SELECT * FROM {sql}) SELECT * FROM _renamed)");
             self.found.postgres_spelling = true;
         }
-        let mut seen = std::collections::HashMap::<String, usize>::new();
+        let mut repeats_by_name = std::collections::HashMap::<String, usize>::new();
         for (name, value) in &mut columns.known {
             // SQLite makes a repeated column name unique by appending a number.
-            let repeats = *seen.entry(name.to_ascii_lowercase()).and_modify(|count| *count += 1).or_default();
-            let unique = if repeats == 0 { name.clone() } else { format!("{name}:{repeats}") };
-            *value = value.known_as(quote_name(&unique));
+            let repeats =
+                *repeats_by_name.entry(name.to_ascii_lowercase()).and_modify(|count| *count += 1).or_default();
+            let unique_name = if repeats == 0 { name.clone() } else { format!("{name}:{repeats}") };
+            *value = value.known_as(quote_name(&unique_name));
             if !self.is_postgres() {
-                *name = unique;
+                *name = unique_name;
             }
         }
         self.declare(&sql, columns, alias.map_or(name, |alias| &alias.name.value))
@@ -293,23 +302,23 @@ impl Translator<'_> {
         is_numbered: bool,
     ) -> Result<String> {
         let arguments = arguments.iter().map(|argument| self.expression(argument)).collect::<Result<Vec<_>>>()?;
-        let table = alias.map_or_else(|| name.to_owned(), |alias| folded(&alias.name));
+        let table_name = alias.map_or_else(|| name.to_owned(), |alias| folded(&alias.name));
         let column = |name: &str, sql: &str, kind| (name.to_owned(), Typed::new(sql, kind));
-        let texts = format!("fv_json_texts({})", joined(&arguments));
+        let texts_sql = format!("fv_json_texts({})", joined(&arguments));
         // Choose the JSON that holds the rows, and map each result column to the `key` or `value` of `json_each`.
-        let (json, mut known) = match (name.replace("jsonb_", "json_").as_str(), &arguments[..]) {
+        let (json, mut result_columns) = match (name.replace("jsonb_", "json_").as_str(), &arguments[..]) {
             ("generate_series" | "regexp_split_to_table", _) => {
                 let series = self.overloaded(name, arguments)?;
-                (series.sql, vec![column(&table, "`value`", series.kind)])
+                (series.sql, vec![column(&table_name, "`value`", series.kind)])
             }
             ("unnest", [array]) if array.kind != Type::Text => {
-                (array.sql.clone(), vec![column(&table, "`value`", array.kind.element().unwrap_or(Type::Unknown))])
+                (array.sql.clone(), vec![column(&table_name, "`value`", array.kind.element().unwrap_or(Type::Unknown))])
             }
             ("unnest", _) => return Err(mismatch(name, &arguments)),
-            ("json_array_elements_text", _) => (texts, vec![column("value", "`value`", Type::Text)]),
-            ("json_object_keys", _) => (texts, vec![column(&table, "`key`", Type::Text)]),
+            ("json_array_elements_text", _) => (texts_sql, vec![column("value", "`value`", Type::Text)]),
+            ("json_object_keys", _) => (texts_sql, vec![column(&table_name, "`key`", Type::Text)]),
             ("json_each_text", _) => {
-                (texts, vec![column("key", "`key`", Type::Text), column("value", "`value`", Type::Text)])
+                (texts_sql, vec![column("key", "`key`", Type::Text), column("value", "`value`", Type::Text)])
             }
             ("json_array_elements", _) | ("json_each", [Typed { kind: Type::Json, .. }]) => {
                 return refuse(&name, &format!("{name}_text"));
@@ -318,28 +327,31 @@ impl Translator<'_> {
             _ => {
                 self.found.sqlite_spelling |= name == "json_each";
                 let call = format!("{}({})", quote_name(name), joined(&arguments));
-                return self.declare(&call, Columns { known: Vec::new(), is_open: true }, &table);
+                return self.declare(&call, Columns { known: Vec::new(), is_open: true }, &table_name);
             }
         };
         self.found.postgres_spelling = true;
         if is_numbered {
-            if known[0].1.sql == "`key`" {
+            if result_columns[0].1.sql == "`key`" {
                 return refuse(&format!("{name} WITH ORDINALITY"), "row_number() OVER ()");
             }
-            known.push(column("ordinality", "`key` + 1", Type::Integer));
+            result_columns.push(column("ordinality", "`key` + 1", Type::Integer));
         }
         // Apply the column names of the alias.
-        let given = alias.iter().flat_map(|alias| &alias.columns);
-        known.iter_mut().zip(given).for_each(|((name, _), given)| *name = folded(&given.name));
+        let alias_columns = alias.iter().flat_map(|alias| &alias.columns);
+        result_columns
+            .iter_mut()
+            .zip(alias_columns)
+            .for_each(|((name, _), alias_column)| *name = folded(&alias_column.name));
         // Wrapping the function in a subquery gives its columns their own names, as USING needs. A subquery cannot
         // refer to earlier tables, so this works only for the first table.
         if self.scope.tables.is_empty() && alias.is_some() {
-            let list: Vec<_> =
-                known.iter().map(|(name, value)| format!("{} AS {}", value.sql, quote_name(name))).collect();
-            let sql = format!("(SELECT {} FROM json_each({json}))", list.join(", "));
-            return self.provide(sql, Columns { known, is_open: false }, None, &table);
+            let select_list: Vec<_> =
+                result_columns.iter().map(|(name, value)| format!("{} AS {}", value.sql, quote_name(name))).collect();
+            let sql = format!("(SELECT {} FROM json_each({json}))", select_list.join(", "));
+            return self.provide(sql, Columns { known: result_columns, is_open: false }, None, &table_name);
         }
-        self.declare(&format!("json_each({json})"), Columns { known, is_open: false }, &table)
+        self.declare(&format!("json_each({json})"), Columns { known: result_columns, is_open: false }, &table_name)
     }
 
     /// Moves a set-returning function from the select list into `from`, and returns the column that replaces it. A

@@ -83,16 +83,16 @@ impl Translator<'_> {
     pub(super) fn known_answer(select: &Select) -> Option<String> {
         // A query of an always empty system table reads no rows, so only its column names and its counts matter.
         if select.from.iter().any(Self::is_empty) {
-            let column = |item: &SelectItem| {
+            let empty_column = |item: &SelectItem| {
                 let (expr, name) = match item {
                     SelectItem::UnnamedExpr(expr) => (expr, column_name(expr)),
                     SelectItem::ExprWithAlias { expr, alias } => (expr, folded(alias)),
                     _ => return "NULL".into(),
                 };
-                let counts = matches!(expr, Expr::Function(call) if unqualified(&call.name) == "count");
-                format!("{} AS {}", if counts { "count(*)" } else { "NULL" }, quote_name(&name))
+                let is_count = matches!(expr, Expr::Function(call) if unqualified(&call.name) == "count");
+                format!("{} AS {}", if is_count { "count(*)" } else { "NULL" }, quote_name(&name))
             };
-            let columns: Vec<String> = select.projection.iter().map(column).collect();
+            let columns: Vec<String> = select.projection.iter().map(empty_column).collect();
             // Without `GROUP BY`, a count returns one row even for no input. With it, the result must have no rows.
             let is_one_group = matches!(&select.group_by, GroupByExpr::Expressions(keys, _) if keys.is_empty());
             return Some(format!(
@@ -106,11 +106,11 @@ impl Translator<'_> {
         if unqualified(name) != "generate_series" {
             return None;
         }
-        let series = series.to_string();
-        if series.contains("'search_path'") {
+        let series_sql = series.to_string();
+        if series_sql.contains("'search_path'") {
             return Some("SELECT 'public'".into());
         }
-        series.contains("current_schemas").then(|| "SELECT 1 AS r, 'public' AS nspname".into())
+        series_sql.contains("current_schemas").then(|| "SELECT 1 AS r, 'public' AS nspname".into())
     }
 
     /// Whether the tables include an inner join with an always empty system table, so that the result has no rows.

@@ -81,21 +81,23 @@ impl Translator<'_> {
                 return Ok(format!("{value} {}IN ({set})", not(*negated)));
             }
             Expr::AnyOp { left, compare_op, right, .. } => {
-                return self.quantified(left, &compare_op.to_string(), right, false);
+                let is_all = false;
+                return self.quantified(left, &compare_op.to_string(), right, is_all);
             }
             Expr::AllOp { left, compare_op, right } => {
-                return self.quantified(left, &compare_op.to_string(), right, true);
+                let is_all = true;
+                return self.quantified(left, &compare_op.to_string(), right, is_all);
             }
             Expr::Like { negated, any, expr: text, pattern, escape_char }
             | Expr::ILike { negated, any, expr: text, pattern, escape_char } => {
                 let ignores_case = matches!(expr, Expr::ILike { .. });
                 // `LIKE ANY` and `LIKE ALL` are translated by `quantified`, which needs an operator. PostgreSQL's
                 // operator for LIKE is `~~`, with a leading `!` for NOT and a trailing `*` for ILIKE.
-                let all = argument_of_all(pattern);
-                if *any || all.is_some() {
+                let all_argument = argument_of_all(pattern);
+                if *any || all_argument.is_some() {
                     let operator =
                         format!("{}~~{}", if *negated { "!" } else { "" }, if ignores_case { "*" } else { "" });
-                    return self.quantified(text, &operator, all.unwrap_or(pattern), !any);
+                    return self.quantified(text, &operator, all_argument.unwrap_or(pattern), !any);
                 }
                 return Ok(format!(
                     "{}({})",
@@ -179,28 +181,31 @@ impl Translator<'_> {
         // Refuse types that cannot be compared. Untyped literals and parameters do not count, because they adapt to the
         // other values.
         let kinds: Vec<Type> = values.iter().filter(|value| !value.is_untyped()).map(|value| value.kind).collect();
-        let temporal = kinds.iter().copied().filter(|kind| kind.is_temporal()).reduce(Type::common);
+        let temporal_type = kinds.iter().copied().filter(|kind| kind.is_temporal()).reduce(Type::common);
         let has_number = kinds.iter().any(|kind| kind.is_number());
         // Mixed types are allowed in two cases: a tag or a root hash can stand for a version number, and SQLite
         // converts a value to the type of the column that it is compared with.
-        let is_version =
+        let has_version_column =
             values.iter().any(|value| matches!(value.origin, Origin::Column(name) if name.ends_with("version")));
         let has_column = values.iter().any(|value| matches!(value.origin, Origin::Column(_)));
-        let is_mixed = kinds.contains(&Type::Text) && self.is_postgres() && !has_column && !self.is_introspection();
-        if temporal == Some(Type::Unknown) || (has_number && (temporal.is_some() || is_mixed)) {
+        let has_unconvertible_text =
+            kinds.contains(&Type::Text) && self.is_postgres() && !has_column && !self.is_introspection();
+        let has_clashing_times = temporal_type == Some(Type::Unknown);
+        let has_clashing_number = has_number && (temporal_type.is_some() || has_unconvertible_text);
+        if has_clashing_times || has_clashing_number {
             return Err(mismatch("a comparison", values));
         }
 
         // Choose the common type, and convert each value that needs it. A `continue` leaves a value unchanged.
-        let kind = temporal.or_else(|| kinds.iter().copied().reduce(Type::common)).unwrap_or(Type::Unknown);
-        let is_time = kind.is_time() || (!self.is_postgres() && values.iter().all(may_be_time));
-        let is_collated = values.iter().any(|value| value.origin == Origin::Collated);
+        let common_type = temporal_type.or_else(|| kinds.iter().copied().reduce(Type::common)).unwrap_or(Type::Unknown);
+        let is_time = common_type.is_time() || (!self.is_postgres() && values.iter().all(may_be_time));
+        let has_explicit_collation = values.iter().any(|value| value.origin == Origin::Collated);
         for value in &mut *values {
             let target = match &value.origin {
-                Origin::Literal(_) if is_version => continue,
+                Origin::Literal(_) if has_version_column => continue,
                 // A literal such as `'true'` that is compared with a number is read as a boolean.
                 Origin::Literal(text)
-                    if kind.is_number()
+                    if common_type.is_number()
                         && text.parse::<f64>().is_err()
                         && self.constant(text, Type::Boolean).is_ok() =>
                 {
@@ -210,28 +215,30 @@ impl Translator<'_> {
                 // time, as in `> '2020'`, is compared as a string.
                 Origin::Literal(text)
                     if !self.is_postgres()
-                        && kind != Type::Interval
+                        && common_type != Type::Interval
                         && !listed(text, "now today yesterday tomorrow") =>
                 {
                     continue;
                 }
                 // A year or a month, such as `'2020-01'`, stays text under PostgreSQL's rules too.
                 Origin::Literal(text)
-                    if kind.is_time() && text.len() <= "2020-01".len() && text.starts_with(['1', '2']) =>
+                    if common_type.is_time() && text.len() <= "2020-01".len() && text.starts_with(['1', '2']) =>
                 {
                     continue;
                 }
-                Origin::Literal(_) if kind.is_number() => Type::Numeric(None),
-                Origin::Literal(_) | Origin::Parameter(_) => kind,
-                _ if kind == Type::Time && self.is_postgres() && dated(value.clone()).kind.is_time() => kind,
+                Origin::Literal(_) if common_type.is_number() => Type::Numeric(None),
+                Origin::Literal(_) | Origin::Parameter(_) => common_type,
+                _ if common_type == Type::Time && self.is_postgres() && dated(value.clone()).kind.is_time() => {
+                    common_type
+                }
                 _ => continue,
             };
             *value = self.convert(value.clone(), target)?;
         }
 
         // Apply the common type's collation, unless the query names a collation itself.
-        if !is_collated && let Some(first) = values.first_mut() {
-            first.sql = Typed::new(&first.sql, if is_time { Type::Time } else { kind }).collated();
+        if !has_explicit_collation && let Some(first) = values.first_mut() {
+            first.sql = Typed::new(&first.sql, if is_time { Type::Time } else { common_type }).collated();
         }
         Ok(())
     }
@@ -240,7 +247,7 @@ impl Translator<'_> {
     fn quantified(&mut self, left: &Expr, operator: &str, right: &Expr, is_all: bool) -> Result<String> {
         self.found.postgres_spelling = true;
         // Express the right side as a query with one row for each item. A NULL array becomes a single NULL item.
-        let (value, rows) = if let Expr::Subquery(query) = right {
+        let (value, items_query) = if let Expr::Subquery(query) = right {
             self.compared_with_rows(left, query)?
         } else {
             let left = self.expression(left)?;
@@ -248,19 +255,22 @@ impl Translator<'_> {
             if array.is_untyped() {
                 array = self.convert(array, left.kind.array())?;
             }
-            let mut pair = [left, Typed::new("value", array.kind.element().unwrap_or(Type::Unknown))];
-            self.align(&mut pair)?;
-            (pair[0].sql.clone(), format!("SELECT {} FROM json_each(coalesce({}, '[null]'))", pair[1].sql, array.sql))
+            let mut value_and_item = [left, Typed::new("value", array.kind.element().unwrap_or(Type::Unknown))];
+            self.align(&mut value_and_item)?;
+            (
+                value_and_item[0].sql.clone(),
+                format!("SELECT {} FROM json_each(coalesce({}, '[null]'))", value_and_item[1].sql, array.sql),
+            )
         };
-        let test = match (operator, is_all) {
-            ("=", false) | ("<>", true) => return Ok(format!("{value} {}IN ({rows})", not(is_all))),
+        let item_test = match (operator, is_all) {
+            ("=", false) | ("<>", true) => return Ok(format!("{value} {}IN ({items_query})", not(is_all))),
             _ if listed(operator, COMPARISONS) => format!("{value} {operator} _value"),
             _ => self.overloaded(operator, vec![Typed::new(value, Type::Text), Typed::new("_value", Type::Text)])?.sql,
         };
-        let tests = format!("(WITH _items(_value) AS ({rows}) SELECT {test} FROM _items)");
+        let test_results = format!("(WITH _items(_value) AS ({items_query}) SELECT {item_test} FROM _items)");
         // `ALL` holds if no test is false (0), and `ANY` if at least one is true (1). If a NULL test leaves the answer
         // open, `IN` returns NULL, as PostgreSQL does.
-        Ok(if is_all { format!("0 NOT IN {tests}") } else { format!("1 IN {tests}") })
+        Ok(if is_all { format!("0 NOT IN {test_results}") } else { format!("1 IN {test_results}") })
     }
 
     /// Translates `LIKE` or `ILIKE`. On an indexed column, an exact test is preceded by a looser native `LIKE`, for
@@ -276,7 +286,7 @@ impl Translator<'_> {
         let text = text.sql;
         let pattern = pattern.sql;
         // Use `fv_like` for ILIKE and for PostgreSQL's case-sensitive LIKE. Otherwise SQLite's own LIKE is exact.
-        let exact = if self.is_postgres() || ignores_case {
+        let exact_test = if self.is_postgres() || ignores_case {
             format!("fv_like({text}, {pattern}, {escape_sql}, {ignores_case})")
         } else if escape.is_some() || has_escapes {
             format!("{text} LIKE {pattern} ESCAPE {escape_sql}")
@@ -284,9 +294,9 @@ impl Translator<'_> {
             return Ok(format!("{text} LIKE {pattern}"));
         };
         Ok(if is_indexed {
-            format!("{text} LIKE fv_loose_pattern({pattern}, {escape_sql}) AND {exact}")
+            format!("{text} LIKE fv_loose_pattern({pattern}, {escape_sql}) AND {exact_test}")
         } else {
-            exact
+            exact_test
         })
     }
 
@@ -359,18 +369,19 @@ impl Translator<'_> {
         if self.is_postgres() { self.convert(value, Type::Text) } else { Ok(value) }
     }
 
-    /// Converts an operand of arithmetic to a number. `beside` is the type of the other operand.
-    pub(super) fn as_number(&mut self, value: Typed, beside: Type) -> Result<Typed> {
+    /// Converts an operand of arithmetic to a number. `other_type` is the type of the other operand.
+    pub(super) fn as_number(&mut self, value: Typed, other_type: Type) -> Result<Typed> {
+        if value.kind.is_number() {
+            return Ok(value);
+        }
         match &value.origin {
-            _ if value.kind.is_number() => Ok(value),
             // Under PostgreSQL's rules, a literal that is not an integer is read as a decimal number.
             Origin::Literal(text) if self.is_postgres() && text.parse::<i64>().is_err() => {
                 self.convert(value, Type::Numeric(None))
             }
             // Any other untyped value takes the other operand's type, without its fixed number of decimal places.
-            _ if value.is_untyped() && beside.is_number() && self.is_postgres() => {
-                self.convert(value, if matches!(beside, Type::Numeric(_)) { Type::Numeric(None) } else { beside })
-            }
+            _ if value.is_untyped() && other_type.is_number() && self.is_postgres() => self
+                .convert(value, if matches!(other_type, Type::Numeric(_)) { Type::Numeric(None) } else { other_type }),
             _ => Ok(Typed::new(format!("fv_number({})", value.sql), Type::Unknown)),
         }
     }
@@ -387,20 +398,20 @@ impl Translator<'_> {
         // `Numeric` holds the number of decimal places: a quotient's is unknown, and a product's is the sum of both.
         let kind = match (left.kind.common(right.kind).common(Type::Small), operator) {
             (Type::Numeric(_), "/") => Type::Numeric(None),
-            (Type::Numeric(_), "*") => {
-                Type::Numeric(left.kind.places().zip(right.kind.places()).and_then(|(x, y)| x.checked_add(y)))
-            }
+            (Type::Numeric(_), "*") => Type::Numeric(
+                left.kind.places().zip(right.kind.places()).and_then(|(one, other)| one.checked_add(other)),
+            ),
             (kind, _) => kind,
         };
-        let x = left.sql;
-        let y = right.sql;
+        let left_sql = left.sql;
+        let right_sql = right.sql;
         let sql = match operator {
             "/" if self.is_postgres() && matches!(kind, Type::Numeric(_) | Type::Real) => {
-                format!("fv_divide({x} + 0.0, {y})")
+                format!("fv_divide({left_sql} + 0.0, {right_sql})")
             }
-            "/" if self.is_postgres() => format!("fv_divide({x}, {y})"),
-            "%" if self.is_postgres() => format!("fv_remainder({x}, {y})"),
-            _ => format!("({x} {operator} {y})"),
+            "/" if self.is_postgres() => format!("fv_divide({left_sql}, {right_sql})"),
+            "%" if self.is_postgres() => format!("fv_remainder({left_sql}, {right_sql})"),
+            _ => format!("({left_sql} {operator} {right_sql})"),
         };
         // Round to the known number of decimal places, so that 0.1 + 0.2 is exactly 0.3.
         let sql = if let Type::Numeric(Some(places @ 1..)) = kind { format!("fv_round({sql}, {places})") } else { sql };

@@ -14,7 +14,7 @@ const BEFORE_PARENTHESIS: &str = "select where on and or not in count";
 /// take longer.
 pub(super) fn only_compares(sql: &str) -> bool {
     let Ok(tokens) = Tokenizer::new(&SQLiteDialect {}, sql).tokenize() else { return false };
-    let mut selects = 0;
+    let mut select_count = 0;
     let mut allows_parenthesis = false;
     for token in tokens {
         // Each arm says whether `(` may follow this token, or returns false for a token that computes something.
@@ -23,7 +23,7 @@ pub(super) fn only_compares(sql: &str) -> bool {
             Token::Word(word) if word.quote_style.is_some() => false,
             Token::Word(word) if listed(&word.value, NOT_PLAIN) => return false,
             Token::Word(word) => {
-                selects += usize::from(listed(&word.value, "select"));
+                select_count += usize::from(listed(&word.value, "select"));
                 listed(&word.value, BEFORE_PARENTHESIS)
             }
             Token::LParen if !allows_parenthesis => return false,
@@ -40,7 +40,7 @@ pub(super) fn only_compares(sql: &str) -> bool {
             _ => return false,
         };
     }
-    selects == 1
+    select_count == 1
 }
 
 #[cfg(test)]

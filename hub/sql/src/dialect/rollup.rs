@@ -39,19 +39,19 @@ impl Translator<'_> {
         };
 
         // Translate the grouping keys of each set.
-        let mut sets = sets
+        let mut key_sets = sets
             .iter()
             .map(|set| set.iter().map(|key| self.key(key, &columns)).collect())
             .collect::<Result<Vec<Vec<_>>>>()?;
-        let keys = sets.concat();
+        let all_keys = key_sets.concat();
         if is_rollup {
             // `ROLLUP (a, b)` stands for the sets `(a, b)`, `(a)` and `()`.
-            sets = (0..=sets.len()).rev().map(|count| sets[..count].concat()).collect();
+            key_sets = (0..=key_sets.len()).rev().map(|count| key_sets[..count].concat()).collect();
         }
         // The outer query can sort only by the columns of the union, so any other sort key becomes a hidden column.
-        let mut positions = Vec::new();
+        let mut sort_positions = Vec::new();
         for term in order {
-            positions.push(output_position(&term.expr, &columns).unwrap_or_else(|| {
+            sort_positions.push(output_position(&term.expr, &columns).unwrap_or_else(|| {
                 items.push(&term.expr);
                 items.len() - 1
             }));
@@ -59,9 +59,9 @@ impl Translator<'_> {
         // SQLite has no grouping sets, so each set gets its own `SELECT`, and their rows are concatenated.
         let mut selects = Vec::new();
         let mut values = Vec::new();
-        for set in sets {
+        for set in key_sets {
             self.scope.grouped =
-                keys.iter().map(|key| GroupingKey { sql: key.clone(), is_in_set: set.contains(key) }).collect();
+                all_keys.iter().map(|key| GroupingKey { sql: key.clone(), is_in_set: set.contains(key) }).collect();
             values = items.iter().map(|item| self.expression(item)).collect::<Result<_>>()?;
             // The extra `count(*)` makes the empty grouping set return one row, even if the query has no other
             // aggregate.
@@ -74,15 +74,14 @@ impl Translator<'_> {
         }
 
         // Sort the union, and restore the names of its visible columns.
-        let order = positions
-            .into_iter()
-            .zip(order)
-            .map(|(at, term)| self.directed(&values[at].known_as(format!("_{at}")).collated(), term, false));
+        let sort_terms = sort_positions.into_iter().zip(order).map(|(position, term)| {
+            self.directed(&values[position].known_as(format!("_{position}")).collated(), term, false)
+        });
         Ok(format!(
             "SELECT {} FROM ({}){}",
             under_their_names(&columns),
             selects.join(" UNION ALL "),
-            clause("ORDER BY", &order.collect::<Vec<_>>())
+            clause("ORDER BY", &sort_terms.collect::<Vec<_>>())
         ))
     }
 
@@ -104,27 +103,28 @@ impl Translator<'_> {
         // Take the keys out of the scope for now, so that `expression` translates as usual and does not come back here.
         let keys = std::mem::take(&mut self.scope.grouped);
         // Returns whether a grouping key is in the current set, or `None` if `sql` is not a grouping key.
-        let is_present = |sql: &str| keys.iter().find(|key| key.sql == sql).map(|key| key.is_in_set);
-        let plain = self.expression(expr)?;
-        let value = match (is_present(&plain.sql), expr) {
-            (Some(true), _) => Some(plain),
-            (Some(false), _) => Some(Typed::new("NULL", plain.kind)),
+        let is_key_in_set = |sql: &str| keys.iter().find(|key| key.sql == sql).map(|key| key.is_in_set);
+        let ordinary_value = self.expression(expr)?;
+        let value = match (is_key_in_set(&ordinary_value.sql), expr) {
+            (Some(true), _) => Some(ordinary_value),
+            (Some(false), _) => Some(Typed::new("NULL", ordinary_value.kind)),
             (_, Expr::Function(call)) if call.over.is_none() && listed(&unqualified(&call.name), AGGREGATES) => {
-                Some(plain)
+                Some(ordinary_value)
             }
-            _ if plain.sql.contains("SELECT ") || plain.sql.contains(" OVER ") => {
+            _ if ordinary_value.sql.contains("SELECT ") || ordinary_value.sql.contains(" OVER ") => {
                 return refuse(&"a subquery or a window beside ROLLUP", "it in an outer SELECT");
             }
             (_, Expr::Function(call)) if unqualified(&call.name) == "grouping" => {
-                let (FunctionArguments::List(list), mut bits) = (&call.args, 0_u32) else {
+                let FunctionArguments::List(list) = &call.args else {
                     return refuse(call, "grouping(key)");
                 };
+                let mut bits = 0_u32;
                 for argument in plain_arguments(&list.args)? {
-                    let Some(is_present) = is_present(&self.expression(argument)?.sql) else {
+                    let Some(is_in_set) = is_key_in_set(&self.expression(argument)?.sql) else {
                         return refuse(call, "grouping(key)");
                     };
                     // Each argument adds a bit, which is 1 if the current set lacks that key.
-                    bits = bits << 1 | u32::from(!is_present);
+                    bits = bits << 1 | u32::from(!is_in_set);
                 }
                 Some(Typed::new(bits.to_string(), Type::Small))
             }

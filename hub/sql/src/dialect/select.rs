@@ -126,21 +126,21 @@ impl Translator<'_> {
             None if limit.is_none() && offset.is_none() => return Ok(String::new()),
             None => {}
         }
-        // Translates a row count to an integer, or returns `default` if the count is absent or NULL.
-        let mut number = |expr: Option<&Expr>, default: &str| match expr
-            .map(|expr| self.expression(expr))
-            .transpose()?
-        {
-            Some(value) if value.origin != Origin::Null => Ok::<_, SqlError>(self.convert(value, Type::Integer)?.sql),
-            _ => Ok(default.to_owned()),
-        };
         // `FETCH FIRST` without a count means one row. In SQLite, a limit of -1 means no limit.
-        let limit = number(limit, if query.fetch.is_some() { "1" } else { "-1" })?;
+        let limit_sql = self.row_count(limit, if query.fetch.is_some() { "1" } else { "-1" })?;
         Ok(if offset.is_some() {
-            format!(" LIMIT {limit} OFFSET {}", number(offset, "0")?)
+            format!(" LIMIT {limit_sql} OFFSET {}", self.row_count(offset, "0")?)
         } else {
-            format!(" LIMIT {limit}")
+            format!(" LIMIT {limit_sql}")
         })
+    }
+
+    /// Translates the count of a `LIMIT` or `OFFSET` to an integer. Returns `default` if the count is absent or NULL.
+    fn row_count(&mut self, count: Option<&Expr>, default: &str) -> Result<String> {
+        match count.map(|expr| self.expression(expr)).transpose()? {
+            Some(value) if value.origin != Origin::Null => Ok(self.convert(value, Type::Integer)?.sql),
+            _ => Ok(default.to_owned()),
+        }
     }
 
     /// Translates a `SELECT`, `VALUES`, set operation or nested query in a scope of its own, followed by `order`. `own`
@@ -177,38 +177,44 @@ impl Translator<'_> {
     }
 
     /// Translates `UNION`, `INTERSECT` or `EXCEPT`, and merges the column types of both sides. In a recursive query,
-    /// the right side can refer to the left side by the name `own`.
+    /// the right side can refer to the left side by `recursive_alias`.
     fn compound(
         &mut self,
         left: &SetExpr,
         operator: &str,
         right: &SetExpr,
-        own: Option<&TableAlias>,
+        recursive_alias: Option<&TableAlias>,
     ) -> Result<Relation> {
-        let Relation { sql: first, mut columns } = self.body(left, &[], own)?;
-        if let Some(alias) = own {
+        let Relation { sql: left_sql, mut columns } = self.body(left, &[], recursive_alias)?;
+        if let Some(alias) = recursive_alias {
             let name = alias.name.value.to_ascii_lowercase();
             self.commons.push(Common { sql_name: quote_name(&name), name, columns: renamed(columns.clone(), alias).1 });
         }
-        let Relation { sql: mut second, columns: others } = self.body(right, &[], None)?;
+        let Relation { sql: mut right_sql, columns: right_columns } = self.body(right, &[], None)?;
         // In SQLite, INTERSECT binds no tighter than UNION, so a subquery keeps PostgreSQL's grouping.
         if self.is_postgres() && matches!(right, SetExpr::SetOperation { .. }) {
-            second = format!("SELECT * FROM ({second})");
+            right_sql = format!("SELECT * FROM ({right_sql})");
         }
 
         // Merge the types column by column. A NULL takes the other side's type, and PostgreSQL's rules refuse a mix of
         // different time types.
-        for ((_, one), (_, other)) in columns.known.iter_mut().zip(others.known) {
-            if self.is_postgres() && one.kind != other.kind && one.kind.is_time() && other.kind.is_time() {
-                return Err(mismatch(operator, &[one.clone(), other]));
+        for ((_, left_column), (_, right_column)) in columns.known.iter_mut().zip(right_columns.known) {
+            if self.is_postgres()
+                && left_column.kind != right_column.kind
+                && left_column.kind.is_time()
+                && right_column.kind.is_time()
+            {
+                return Err(mismatch(operator, &[left_column.clone(), right_column]));
             }
-            if one.origin == Origin::Null {
-                *one = other;
-            } else if other.origin != Origin::Null && (one.kind, &one.origin) != (other.kind, &other.origin) {
-                *one = Typed::new("", one.kind.common(other.kind));
+            if left_column.origin == Origin::Null {
+                *left_column = right_column;
+            } else if right_column.origin != Origin::Null
+                && (left_column.kind, &left_column.origin) != (right_column.kind, &right_column.origin)
+            {
+                *left_column = Typed::new("", left_column.kind.common(right_column.kind));
             }
         }
-        Ok(Relation { sql: format!("{first} {operator} {second}"), columns })
+        Ok(Relation { sql: format!("{left_sql} {operator} {right_sql}"), columns })
     }
 
     /// Translates `VALUES`. Its columns are named `column1`, `column2` and so on, and each gets one common type.
@@ -231,52 +237,54 @@ impl Translator<'_> {
             return Ok(Relation { sql, columns: Columns { known: Vec::new(), is_open: true } });
         }
         // The parser also accepts clauses of other databases, which must not be silently dropped.
-        let foreign = [
+        let foreign_clause_lengths = [
             select.lateral_views.len(),
             select.connect_by.len(),
             select.cluster_by.len(),
             select.distribute_by.len(),
             select.sort_by.len(),
         ];
-        if select.into.is_some() || select.qualify.is_some() || foreign != [0; 5] {
+        if select.into.is_some() || select.qualify.is_some() || foreign_clause_lengths != [0; 5] {
             return refuse(&"a clause such as INTO or QUALIFY", "a plain SELECT, or a subquery with WHERE");
         }
         let GroupByExpr::Expressions(groups, _) = &select.group_by else {
             return refuse(&select.group_by, "the columns");
         };
         // `FROM` is translated first, because it brings the columns into scope that all other clauses refer to.
-        let mut from = self.tables(&select.from)?;
-        let Relation { sql: list, columns } = self.list(select, groups, &mut from)?;
+        let mut from_items = self.tables(&select.from)?;
+        let Relation { sql: select_list, columns } = self.list(select, groups, &mut from_items)?;
         self.scope.aliases = columns.clone();
 
-        // Collect in `rest` the clauses between the select list and `ORDER BY`.
-        let mut rest = clause("FROM", &from);
+        // Collect the clauses between the select list and `ORDER BY`.
+        let mut clauses_sql = clause("FROM", &from_items);
         if let Some(condition) = &select.selection {
-            rest += &format!(" WHERE {}", self.condition(condition)?);
+            clauses_sql += &format!(" WHERE {}", self.condition(condition)?);
         }
         if let [term @ (Expr::Rollup(sets) | Expr::GroupingSets(sets))] = &groups[..] {
-            let sql = self.grouping_sets(select, sets, matches!(term, Expr::Rollup(_)), order, &rest)?;
+            let sql = self.grouping_sets(select, sets, matches!(term, Expr::Rollup(_)), order, &clauses_sql)?;
             return Ok(Relation { sql, columns });
         }
-        let groups = groups
+        let group_terms = groups
             .iter()
             .flat_map(|term| if let Expr::Tuple(terms) = term { terms } else { std::slice::from_ref(term) });
-        let groups = groups.map(|term| Ok(self.expression(term)?.sql));
-        rest += &clause("GROUP BY", &groups.collect::<Result<Vec<_>>>()?);
-        rest += &self.having(select)?;
+        let group_keys = group_terms.map(|term| Ok(self.expression(term)?.sql));
+        clauses_sql += &clause("GROUP BY", &group_keys.collect::<Result<Vec<_>>>()?);
+        clauses_sql += &self.having(select)?;
         let windows = select.named_window.iter().map(|NamedWindowDefinition(name, window)| match window {
             NamedWindowExpr::WindowSpec(window) => {
                 Ok(format!("{} AS {}", quote_name(&name.value), self.window(window)?))
             }
             NamedWindowExpr::NamedWindow(other) => refuse(other, "the window in parentheses"),
         });
-        rest += &clause("WINDOW", &windows.collect::<Result<Vec<_>>>()?);
+        clauses_sql += &clause("WINDOW", &windows.collect::<Result<Vec<_>>>()?);
 
         // Assemble the statement. SQLite lacks `DISTINCT ON`, so that form is rewritten.
         let sql = match &select.distinct {
-            Some(Distinct::On(keys)) => self.distinct_on(keys, order, &columns, &rest)?,
-            Some(Distinct::Distinct) => format!("SELECT DISTINCT {list}{rest}{}", self.order(order, &columns)?),
-            _ => format!("SELECT {list}{rest}{}", self.order(order, &columns)?),
+            Some(Distinct::On(keys)) => self.distinct_on(keys, order, &columns, &clauses_sql)?,
+            Some(Distinct::Distinct) => {
+                format!("SELECT DISTINCT {select_list}{clauses_sql}{}", self.order(order, &columns)?)
+            }
+            _ => format!("SELECT {select_list}{clauses_sql}{}", self.order(order, &columns)?),
         };
         Ok(Relation { sql, columns })
     }
@@ -304,16 +312,16 @@ impl Translator<'_> {
     /// Translates the select list, and expands each `*` whose columns are known. A set-returning function in the list
     /// is appended to `from`.
     fn list(&mut self, select: &Select, groups: &[Expr], from: &mut Vec<String>) -> Result<Relation> {
-        let mut list = Vec::new();
+        let mut items_sql = Vec::new();
         let mut columns = Columns::default();
         let item_texts = self.source.items(select);
         for (index, item) in select.projection.iter().enumerate() {
-            // Find the columns that the item yields. `star` is the text of a wildcard, and empty for other items.
-            let (star, item_columns) = match item {
+            // Find the columns that the item yields. `wildcard_sql` is empty unless the item is a wildcard.
+            let (wildcard_sql, item_columns) = match item {
                 SelectItem::Wildcard(_) => ("*".into(), self.scope.all.clone()),
                 SelectItem::QualifiedWildcard(SelectItemQualifiedWildcardKind::ObjectName(name), _) => {
                     let name = unqualified(name);
-                    let table = self.scope.tables.iter().find(|(known, _)| *known == name);
+                    let table = self.scope.tables.iter().find(|(table_name, _)| *table_name == name);
                     (format!("{}.*", quote_name(&name)), table.map(|(_, columns)| columns.clone()).unwrap_or_default())
                 }
                 SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. } => {
@@ -336,9 +344,9 @@ impl Translator<'_> {
             };
             // Keep a wildcard as written if some of its columns are unknown. Otherwise list each column with its name.
             if item_columns.is_open || item_columns.known.is_empty() {
-                list.push(star);
+                items_sql.push(wildcard_sql);
             } else {
-                list.extend(
+                items_sql.extend(
                     item_columns.known.iter().map(|(name, value)| format!("{} AS {}", value.sql, quote_name(name))),
                 );
             }
@@ -349,7 +357,7 @@ impl Translator<'_> {
                 return Err(SqlError::limit(format!("too many columns: more than {MAX_COLUMNS}")));
             }
         }
-        Ok(Relation { sql: list.join(", "), columns })
+        Ok(Relation { sql: items_sql.join(", "), columns })
     }
 
     /// The name of a result column that has no alias. Unless it is a column reference, PostgreSQL derives a name from
@@ -382,15 +390,16 @@ impl Translator<'_> {
             }
             terms.push(values[index].known_as(format!("_{index}")).collated());
         }
-        let (keys, sorted) = terms.split_at(keys.len());
-        let sorted: Vec<_> = sorted.iter().zip(order).map(|(sql, term)| self.directed(sql, term, false)).collect();
-        let keys = keys.join(", ");
-        let order = clause("ORDER BY", &sorted);
-        let inner = numbered(&values);
-        let outer = under_their_names(columns);
+        let (key_terms, sort_terms) = terms.split_at(keys.len());
+        let directed_terms: Vec<_> =
+            sort_terms.iter().zip(order).map(|(sql, term)| self.directed(sql, term, false)).collect();
+        let partition = key_terms.join(", ");
+        let order_by = clause("ORDER BY", &directed_terms);
+        let inner_list = numbered(&values);
+        let outer_list = under_their_names(columns);
         Ok(format!(
-            "SELECT {outer} FROM (SELECT *, row_number() OVER (PARTITION BY {keys}{order}) AS _rank \
-             FROM (SELECT {inner}{rest})) WHERE _rank = 1{order}"
+            "SELECT {outer_list} FROM (SELECT *, row_number() OVER (PARTITION BY {partition}{order_by}) AS _rank \
+             FROM (SELECT {inner_list}{rest})) WHERE _rank = 1{order_by}"
         ))
     }
 

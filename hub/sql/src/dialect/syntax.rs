@@ -117,15 +117,18 @@ fn named_database(token: &Token) -> Option<&'static str> {
 fn attach_exclusion(tokens: &mut Vec<TokenWithSpan>, exclusion: &str) -> Option<()> {
     let mut depth = 0;
     // Find the first token inside the innermost parenthesis that is still open, which is that of the window.
-    let first = 1 + tokens.iter().rposition(|token| {
+    let window_start = 1 + tokens.iter().rposition(|token| {
         depth += i32::from(token.token == Token::RParen) - i32::from(token.token == Token::LParen);
         depth < 0
     })?;
-    let TokenWithSpan { token: Token::Word(word), span } = tokens.get(first)?.clone() else { return None };
+    let TokenWithSpan { token: Token::Word(word), span } = tokens.get(window_start)?.clone() else { return None };
     // That token names a base window unless it is a keyword that begins a clause. Replace the name, or insert one.
     let has_base = word.quote_style.is_some() || !listed(&word.value, "partition order rows range groups");
     let name = if has_base { word.value + exclusion } else { exclusion.to_owned() };
-    tokens.splice(first..first + usize::from(has_base), [TokenWithSpan::new(Token::make_word(&name, Some('`')), span)]);
+    tokens.splice(
+        window_start..window_start + usize::from(has_base),
+        [TokenWithSpan::new(Token::make_word(&name, Some('`')), span)],
+    );
     Some(())
 }
 
@@ -142,28 +145,31 @@ pub(crate) fn statements(text: &str) -> Result<Vec<Source<'_>>> {
         return Err(SqlError::limit(format!("it has {} bytes, more than {MAX_SQL_BYTES}", text.len())));
     }
     let mut tokens = Vec::new();
-    let mut rest = text.chars();
-    let mut here = Location::new(1, 1);
+    let mut unread_chars = text.chars();
+    let mut location = Location::new(1, 1);
     for token in Tokenizer::new(&Grammar::default(), text).tokenize_with_location().map_err(syntax_error)? {
-        let start = text.len() - rest.as_str().len();
+        let start = text.len() - unread_chars.as_str().len();
         // The tokenizer reports lines and columns, so walk through the text to find the byte range.
-        while here < token.span.end
-            && let Some(next) = rest.next()
+        while location < token.span.end
+            && let Some(character) = unread_chars.next()
         {
-            here =
-                if next == '\n' { Location::new(here.line + 1, 1) } else { Location::new(here.line, here.column + 1) };
+            location = if character == '\n' {
+                Location::new(location.line + 1, 1)
+            } else {
+                Location::new(location.line, location.column + 1)
+            };
         }
         // Drop whitespace and comments, except for a comment that names a database, such as `/* sqlite */`.
         if !matches!(token.token, Token::Whitespace(_)) || named_database(&token.token).is_some() {
-            tokens.push((token, start..text.len() - rest.as_str().len()));
+            tokens.push((token, start..text.len() - unread_chars.as_str().len()));
         }
     }
-    let all = tokens.split(|(token, _)| token.token == Token::SemiColon).map(|tokens| Source {
+    let sources = tokens.split(|(token, _)| token.token == Token::SemiColon).map(|tokens| Source {
         text,
         tokens: tokens.iter().filter(|(token, _)| named_database(&token.token).is_none()).cloned().collect(),
         written_for: tokens.iter().find_map(|(token, _)| named_database(&token.token)),
     });
-    Ok(all.filter(|source| !source.tokens.is_empty()).collect())
+    Ok(sources.filter(|source| !source.tokens.is_empty()).collect())
 }
 
 impl<'a> Source<'a> {
@@ -199,13 +205,13 @@ impl<'a> Source<'a> {
         self.tokens.iter().map(word).collect()
     }
 
-    /// Parses the query that begins at token `at`. With `is_sqlite`, `||` binds tighter than arithmetic, as in SQLite.
-    pub fn query(&self, mut at: usize, is_sqlite: bool) -> Result<Box<Query>> {
+    /// Parses the query from token `index` on. With `is_sqlite`, `||` binds tighter than arithmetic, as in SQLite.
+    pub fn query(&self, mut index: usize, is_sqlite: bool) -> Result<Box<Query>> {
         let mut tokens = Vec::new();
         // First rewrite the tokens of constructs that the parser would reject or misread.
-        while let Some((token, place)) = self.tokens.get(at) {
+        while let Some((token, byte_range)) = self.tokens.get(index) {
             let mut token = token.clone();
-            let before = self.token(at.wrapping_sub(1));
+            let previous_token = self.token(index.wrapping_sub(1));
             match &mut token.token {
                 // The parser lacks `NOT GLOB`, so `GLOB` is parsed as `RLIKE`, which neither database uses.
                 Token::Word(word) if word.keyword == Keyword::GLOB => word.keyword = Keyword::RLIKE,
@@ -214,27 +220,32 @@ impl<'a> Source<'a> {
                     word.keyword = Keyword::NoKeyword
                 }
                 // Spell `x ISNULL` as `x IS NULL`.
-                Token::Word(_) if listed(self.token(at), "isnull") && !listed(before, "as") => {
+                Token::Word(_) if listed(self.token(index), "isnull") && !listed(previous_token, "as") => {
                     tokens.push(TokenWithSpan::new(Token::make_keyword("IS"), token.span));
                     token.token = Token::make_keyword("NULL");
                 }
                 // PostgreSQL allows an empty select list in `EXISTS (SELECT FROM …)`, so supply one.
                 Token::Word(word)
                     if word.keyword == Keyword::FROM
-                        && listed(before, "select")
-                        && listed(self.token(at.wrapping_sub(3)), "exists") =>
+                        && listed(previous_token, "select")
+                        && listed(self.token(index.wrapping_sub(3)), "exists") =>
                 {
                     tokens.push(TokenWithSpan::new(Token::make_keyword("NULL"), token.span));
                 }
                 // The parser lacks a window frame's `EXCLUDE` clause, so move the clause into the window's name.
-                Token::Word(word) if word.keyword == Keyword::EXCLUDE && listed(before, "preceding following row") => {
-                    let is_here = |phrase: &&str| {
-                        phrase.split_whitespace().zip(at..).all(|(word, at)| listed(self.token(at), word))
+                Token::Word(word)
+                    if word.keyword == Keyword::EXCLUDE && listed(previous_token, "preceding following row") =>
+                {
+                    let begins_here = |phrase: &&str| {
+                        phrase
+                            .split_whitespace()
+                            .zip(index..)
+                            .all(|(word, word_index)| listed(self.token(word_index), word))
                     };
-                    if let Some(exclusion) = EXCLUSIONS.into_iter().find(is_here) {
+                    if let Some(exclusion) = EXCLUSIONS.into_iter().find(begins_here) {
                         attach_exclusion(&mut tokens, exclusion)
                             .ok_or_else(|| syntax_error("EXCLUDE is outside a window"))?;
-                        at += exclusion.split_whitespace().count();
+                        index += exclusion.split_whitespace().count();
                         continue;
                     }
                 }
@@ -242,19 +253,19 @@ impl<'a> Source<'a> {
                 Token::Placeholder(mark) if mark == "?" => token.token = Token::Question,
                 // Brackets are SQLite's way to quote a name, as in `[name]`, unless they are an array subscript.
                 Token::LBracket
-                    if self.text[..place.start].ends_with([' ', '\t', '\n', '(', ',', '.'])
-                        && self.token(at + 1).starts_with(char::is_alphabetic)
-                        && !listed(before, "array") =>
+                    if self.text[..byte_range.start].ends_with([' ', '\t', '\n', '(', ',', '.'])
+                        && self.token(index + 1).starts_with(char::is_alphabetic)
+                        && !listed(previous_token, "array") =>
                 {
-                    let end = (at..self.len()).find(|end| self.token(*end) == "]");
+                    let end = (index..self.len()).find(|end| self.token(*end) == "]");
                     let end = end.ok_or_else(|| syntax_error("\"]\" is missing"))?;
-                    token.token = Token::make_word(self.text(at + 1..end), Some('`'));
-                    at = end;
+                    token.token = Token::make_word(self.text(index + 1..end), Some('`'));
+                    index = end;
                 }
                 _ => {}
             }
             tokens.push(token);
-            at += 1;
+            index += 1;
         }
 
         // Then parse the rewritten tokens, which must form exactly one query.
@@ -270,12 +281,13 @@ impl<'a> Source<'a> {
     /// The original text of each item of a select list. SQLite uses that text as the result column's name.
     pub fn items(&self, select: &Select) -> Vec<&'a str> {
         // The first item begins after `SELECT` and an optional `DISTINCT` or `ALL`.
-        let mut start = self.tokens.partition_point(|(token, _)| token.span.start <= select.select_token.0.span.start);
-        start += usize::from(listed(self.token(start), "distinct all"));
+        let mut item_start =
+            self.tokens.partition_point(|(token, _)| token.span.start <= select.select_token.0.span.start);
+        item_start += usize::from(listed(self.token(item_start), "distinct all"));
         let mut items = Vec::new();
         let mut depth = 0;
-        let rest = start..=self.len();
-        for index in rest {
+        let remaining_indexes = item_start..=self.len();
+        for index in remaining_indexes {
             let token = self.token(index);
             // A comma or the next clause ends an item. The keywords in `IS DISTINCT FROM` and `WITHIN GROUP`, or after
             // `AS`, do not.
@@ -284,8 +296,8 @@ impl<'a> Source<'a> {
                     && !listed(self.token(index - 1), "distinct within as")
             };
             if index == self.len() || (depth == 0 && ends_item()) {
-                items.push(self.text(start..index));
-                start = index + 1;
+                items.push(self.text(item_start..index));
+                item_start = index + 1;
                 if token != "," {
                     break;
                 }

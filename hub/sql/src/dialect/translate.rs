@@ -65,51 +65,53 @@ impl Translation {
     pub(crate) fn of(sql: &str, context: &Context, parameters: &[Type]) -> Result<Self> {
         // Anything but a single query is passed on unchanged, so that SQLite and its authorizer report what is wrong
         // with it.
-        let unchanged = || Ok(Self { sql: sql.into(), ..Self::default() });
-        let [source] = &statements(sql)?[..] else { return unchanged() };
+        let pass_through = || Ok(Self { sql: sql.into(), ..Self::default() });
+        let [source] = &statements(sql)?[..] else { return pass_through() };
         // Skip a leading `EXPLAIN` or `EXPLAIN QUERY PLAN`.
-        let start = (0..3).take_while(|at| listed(source.token(*at), ["explain", "query", "plan"][*at])).count();
-        if !listed(source.token(start), "select with values table (") {
-            return unchanged();
+        let query_start =
+            (0..3).take_while(|index| listed(source.token(*index), ["explain", "query", "plan"][*index])).count();
+        if !listed(source.token(query_start), "select with values table (") {
+            return pass_through();
         }
-        let work = || Self::of_query(source, start, context, parameters);
+        let translate = || Self::of_query(source, query_start, context, parameters);
         if source.len() <= FEW_TOKENS {
-            return work();
+            return translate();
         }
 
         // A long statement can nest deeply, so translate it on a thread with a large stack.
-        let result = std::thread::scope(|scope| {
-            let thread = std::thread::Builder::new().stack_size(STACK_BYTES).spawn_scoped(scope, work);
+        let spawn_result = std::thread::scope(|scope| {
+            let thread = std::thread::Builder::new().stack_size(STACK_BYTES).spawn_scoped(scope, translate);
             thread.map(std::thread::ScopedJoinHandle::join)
         });
-        let result = result
+        let join_result = spawn_result
             .map_err(|error| SqlError::new(state::INSUFFICIENT_RESOURCES, format!("starting a thread: {error}")))?;
-        result.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+        join_result.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
     }
 
     /// Translates the query that begins at token `start`. If the first pass finds spelling that calls for the other
     /// database's rules, the query is translated again with those.
     fn of_query(source: &Source<'_>, start: usize, context: &Context, parameters: &[Type]) -> Result<Self> {
         // A comment such as `/* sqlite */` chooses the rules. Without one, a call of an SQLite-only function does.
-        let is_sqlite =
-            (1..source.len()).any(|at| source.token(at) == "(" && listed(source.token(at - 1), SQLITE_ONLY));
-        let named = source.written_for.map(|name| if name == "sqlite" { Rules::Sqlite } else { Rules::Postgres });
-        let chosen = match named {
-            None if is_sqlite => Some(Rules::Sqlite),
-            named => named,
+        let calls_sqlite_function =
+            (1..source.len()).any(|index| source.token(index) == "(" && listed(source.token(index - 1), SQLITE_ONLY));
+        let rules_from_comment =
+            source.written_for.map(|name| if name == "sqlite" { Rules::Sqlite } else { Rules::Postgres });
+        let chosen_rules = match rules_from_comment {
+            None if calls_sqlite_function => Some(Rules::Sqlite),
+            rules => rules,
         };
-        let query = source.query(start, chosen == Some(Rules::Sqlite))?;
-        let first_rules = chosen.unwrap_or(context.rules);
+        let query = source.query(start, chosen_rules == Some(Rules::Sqlite))?;
+        let first_rules = chosen_rules.unwrap_or(context.rules);
         let mut translator = Translator::new(source, context, first_rules, parameters.to_vec());
         let mut result = translator.query(&query, None);
 
         // If the rules are still open, the syntax that the first pass found chooses them. SQLite's syntax wins.
-        let chosen = match chosen {
+        let chosen_rules = match chosen_rules {
             None if translator.found.sqlite_spelling => Some(Rules::Sqlite),
             None if translator.found.postgres_spelling => Some(Rules::Postgres),
-            chosen => chosen,
+            rules => rules,
         };
-        if let Some(rules) = chosen.filter(|rules| *rules != first_rules) {
+        if let Some(rules) = chosen_rules.filter(|rules| *rules != first_rules) {
             translator = Translator::new(source, context, rules, parameters.to_vec());
             result = translator.query(&query, None);
         }
@@ -117,7 +119,7 @@ impl Translation {
         Ok(Self {
             sql: if start == 0 { sql } else { format!("{} {sql}", source.text(0..start)) },
             has_indirect_version: translator.found.indirect_version,
-            has_default_rules: chosen.is_none(),
+            has_default_rules: chosen_rules.is_none(),
             is_introspection: translator.is_introspection(),
             parameters: translator.parameters,
             columns: columns.known.into_iter().map(|(name, value)| (name, value.kind)).collect(),

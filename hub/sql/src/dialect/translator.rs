@@ -279,51 +279,56 @@ impl<'a> Translator<'a> {
         Ok(Typed::new(sql, kind))
     }
 
-    /// Converts a value to the type `to`. A literal is parsed now, a parameter takes that type, and anything else is
+    /// Converts a value to `target_type`. A literal is parsed now, a parameter takes that type, and anything else is
     /// cast at run time if necessary.
-    pub fn convert(&mut self, value: Typed, to: Type) -> Result<Typed> {
-        let from = value.kind;
+    pub fn convert(&mut self, value: Typed, target_type: Type) -> Result<Typed> {
+        if target_type == Type::Unknown {
+            return Ok(value);
+        }
+        let source_type = value.kind;
         match &value.origin {
-            _ if to == Type::Unknown => return Ok(value),
-            Origin::Literal(text) => return self.constant(text, to),
-            Origin::Parameter(index) => self.parameters[*index] = to,
-            _ if from == to => return Ok(value),
-            _ if (from.is_temporal() && to.is_number()) || (from.is_number() && to.is_temporal()) => {
-                let instead = "extract(epoch from x), to_timestamp(seconds) or n * interval '1 second'";
-                return refuse(&format!("a cast from {from} to {to}"), instead);
+            Origin::Literal(text) => return self.constant(text, target_type),
+            Origin::Parameter(index) => self.parameters[*index] = target_type,
+            _ if source_type == target_type => return Ok(value),
+            _ if (source_type.is_temporal() && target_type.is_number())
+                || (source_type.is_number() && target_type.is_temporal()) =>
+            {
+                let alternatives = "extract(epoch from x), to_timestamp(seconds) or n * interval '1 second'";
+                return refuse(&format!("a cast from {source_type} to {target_type}"), alternatives);
             }
             _ => {}
         }
         // No run-time cast is needed for NULL or a parameter, nor for a number that the new type holds unchanged.
         let is_unchanged = value.is_untyped()
-            || (from.is_integer() && matches!(to, Type::Small | Type::Integer | Type::Numeric(_)))
-            || (from.is_number() && to == Type::Numeric(None));
-        let call = || format!("fv_cast({}, {}, {}, {})", value.sql, from.code(), to.code(), self.zone());
-        Ok(Typed::new(if is_unchanged { value.sql.clone() } else { call() }, to))
+            || (source_type.is_integer() && matches!(target_type, Type::Small | Type::Integer | Type::Numeric(_)))
+            || (source_type.is_number() && target_type == Type::Numeric(None));
+        let runtime_cast =
+            || format!("fv_cast({}, {}, {}, {})", value.sql, source_type.code(), target_type.code(), self.zone());
+        Ok(Typed::new(if is_unchanged { value.sql.clone() } else { runtime_cast() }, target_type))
     }
 
     /// Converts alternative values, such as the results of a `CASE`, to one common type, and returns that type. It is
     /// `Unknown` if the values keep mixed types.
     pub fn unify(&mut self, values: &mut [Typed]) -> Result<Type> {
-        let kinds = values.iter().filter(|value| !value.is_untyped()).map(|value| value.kind);
-        let Some(mut kind) = kinds.reduce(Type::common) else {
+        let known_types = values.iter().filter(|value| !value.is_untyped()).map(|value| value.kind);
+        let Some(mut common_type) = known_types.reduce(Type::common) else {
             return Ok(if values.iter().any(|value| value.kind == Type::Text) { Type::Text } else { Type::Unknown });
         };
         for value in values {
             match &value.origin {
                 // If a literal does not fit the type, allow mixed types as SQLite does, as in `coalesce(finished_at,
                 // 'never')`.
-                Origin::Literal(text) if self.constant(text, kind).is_err() => kind = Type::Unknown,
-                Origin::Literal(_) if !self.is_postgres() && kind.is_number() => kind = Type::Unknown,
+                Origin::Literal(text) if self.constant(text, common_type).is_err() => common_type = Type::Unknown,
+                Origin::Literal(_) if !self.is_postgres() && common_type.is_number() => common_type = Type::Unknown,
                 // A parameter always takes the common type. Literals and times are converted only under PostgreSQL's
                 // rules.
-                Origin::Parameter(_) => *value = self.convert(value.clone(), kind)?,
+                Origin::Parameter(_) => *value = self.convert(value.clone(), common_type)?,
                 _ if !self.is_postgres() => {}
-                Origin::Literal(_) => *value = self.convert(value.clone(), kind)?,
-                _ if kind.is_time() => *value = self.convert(value.clone(), kind)?,
+                Origin::Literal(_) => *value = self.convert(value.clone(), common_type)?,
+                _ if common_type.is_time() => *value = self.convert(value.clone(), common_type)?,
                 _ => {}
             }
         }
-        Ok(kind)
+        Ok(common_type)
     }
 }

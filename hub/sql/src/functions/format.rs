@@ -61,38 +61,26 @@ fn unsupported(pattern: &str, example: &str) -> SqlError {
 
 /// Expands a `to_char` format, such as `YYYY-MM-DD`, by replacing each of its patterns with text.
 ///
-/// `field` receives a pattern's PostgreSQL and `strftime` spellings. It returns the text, or `None` if the pattern is
-/// not supported.
-fn fill(mut rest: &str, field: &dyn Fn(&str, &str) -> Option<String>) -> Result<String> {
-    let mut out = String::new();
+/// `field_text` receives a pattern's PostgreSQL and `strftime` spellings. It returns the text, or `None` if the pattern
+/// is not supported.
+fn fill(mut rest: &str, field_text: &dyn Fn(&str, &str) -> Option<String>) -> Result<String> {
+    let mut output = String::new();
     while !rest.is_empty() {
         // The prefix `FM` turns off the padding of the next pattern.
-        let unpadded = rest.strip_prefix("FM").or(rest.strip_prefix("fm"));
-        rest = unpadded.unwrap_or(rest);
+        let after_fm_prefix = rest.strip_prefix("FM").or(rest.strip_prefix("fm"));
+        rest = after_fm_prefix.unwrap_or(rest);
         // Find the pattern that comes next. It may be in upper or lower case, and a word may also be capitalised.
-        let found = PATTERNS.iter().find_map(|(name, code)| {
-            let written = rest.get(..name.len()).filter(|written| written.eq_ignore_ascii_case(name))?;
+        let next_pattern = PATTERNS.iter().find_map(|(name, strftime_code)| {
+            let spelling = rest.get(..name.len()).filter(|spelling| spelling.eq_ignore_ascii_case(name))?;
             let is_word = matches!(*name, "MONTH" | "MON" | "DAY" | "DY");
-            let tail = &written[usize::from(is_word)..];
-            (written == *name || !tail.contains(char::is_uppercase)).then_some((*name, *code, written))
+            let tail = &spelling[usize::from(is_word)..];
+            (spelling == *name || !tail.contains(char::is_uppercase)).then_some((*name, *strftime_code, spelling))
         });
-        if let Some((name, code, written)) = found {
-            let text = field(name, code).ok_or_else(|| unsupported(written, "YYYY-MM-DD \"at\" HH24:MI:SS"))?;
-            out += &match (unpadded, text.parse::<i64>()) {
-                // A `strftime` code, as `parse_time` supplies, is copied unchanged.
-                _ if text.starts_with('%') => text,
-                // `FM` drops the leading zeros of a number, except in fractions of a second and in zones.
-                (Some(_), Ok(number)) if !matches!(name, "MS" | "US" | "OF" | "TZ") => number.to_string(),
-                _ => {
-                    // Month and day names are padded to the longest one (9 letters), and follow the pattern's case.
-                    let width = if unpadded.is_none() && matches!(name, "MONTH" | "DAY") { 9 } else { 0 };
-                    match format!("{text:width$}") {
-                        text if written == name => text.to_uppercase(),
-                        text if written.starts_with(char::is_lowercase) => text.to_lowercase(),
-                        text => text,
-                    }
-                }
-            };
+        if let Some((name, strftime_code, spelling)) = next_pattern {
+            let text =
+                field_text(name, strftime_code).ok_or_else(|| unsupported(spelling, "YYYY-MM-DD \"at\" HH24:MI:SS"))?;
+            let is_padded = after_fm_prefix.is_none();
+            output += &styled_field(text, name, spelling, is_padded);
             rest = &rest[name.len()..];
         } else {
             // No pattern comes next, so copy a quoted text or a single character literally.
@@ -100,11 +88,35 @@ fn fill(mut rest: &str, field: &dyn Fn(&str, &str) -> Option<String>) -> Result<
                 Some(quoted) => quoted.split_once('"').unwrap_or((quoted, "")),
                 None => rest.split_at(rest.chars().next().map_or(0, char::len_utf8)),
             };
-            out += text;
+            output += text;
             rest = after;
         }
     }
-    Ok(out)
+    Ok(output)
+}
+
+/// Pads and capitalises the text that replaces a `to_char` pattern. `name` is the pattern in upper case, and `spelling`
+/// is how the format writes it. `is_padded` is false after the prefix `FM`.
+fn styled_field(text: String, name: &str, spelling: &str, is_padded: bool) -> String {
+    // A `strftime` code, as `parse_time` supplies, is copied unchanged.
+    if text.starts_with('%') {
+        return text;
+    }
+    // `FM` drops the leading zeros of a number, except in fractions of a second and in zones.
+    let drops_zeros = !is_padded && !matches!(name, "MS" | "US" | "OF" | "TZ");
+    if drops_zeros && let Ok(number) = text.parse::<i64>() {
+        return number.to_string();
+    }
+    // Month and day names are padded to the longest one (9 letters), and follow the pattern's case.
+    let width = if is_padded && matches!(name, "MONTH" | "DAY") { 9 } else { 0 };
+    let padded_text = format!("{text:width$}");
+    if spelling == name {
+        padded_text.to_uppercase()
+    } else if spelling.starts_with(char::is_lowercase) {
+        padded_text.to_lowercase()
+    } else {
+        padded_text
+    }
 }
 
 /// Implements `to_char(time, format)`, in the time zone of the third argument.
@@ -154,49 +166,49 @@ fn parse_time(call: &Call<'_>) -> Result<Value> {
 /// Implements `to_char(number, format)` for formats of digits (`9`, `0`), group separators and a decimal point, such as
 /// `FM999,990.00`.
 fn number_to_char(call: &Call<'_>) -> Result<Value> {
-    // Split the format into its digits `before` and `after` the decimal point, and a literal suffix. `G` and `D` are
+    // Split the format into its digits before and after the decimal point, and a literal suffix. `G` and `D` are
     // other spellings of the group separator and the point.
-    let written = call.text(1);
-    let format = written.to_ascii_uppercase().replace('G', ",").replace('D', ".");
+    let original_format = call.text(1);
+    let format = original_format.to_ascii_uppercase().replace('G', ",").replace('D', ".");
     let (is_padded, format) = format.strip_prefix("FM").map_or((true, &*format), |rest| (false, rest));
     let (format, suffix) = format.split_at(format.trim_end_matches(['%', ' ']).len());
-    let (before, after) = format.split_once('.').unwrap_or((format, ""));
-    let is_valid = before.starts_with(['9', '0']) && format.ends_with(['9', '0']) && format.len() < 100;
-    if !is_valid || before.contains(|c| !"90,".contains(c)) || after.contains(|c| !"90".contains(c)) {
-        return Err(unsupported(&written, "FM999,990.00"));
+    let (integer_format, fraction_format) = format.split_once('.').unwrap_or((format, ""));
+    let is_valid = integer_format.starts_with(['9', '0']) && format.ends_with(['9', '0']) && format.len() < 100;
+    if !is_valid || integer_format.contains(|c| !"90,".contains(c)) || fraction_format.contains(|c| !"90".contains(c)) {
+        return Err(unsupported(&original_format, "FM999,990.00"));
     }
 
     // Round the number, and print its digits without the sign. An integer is printed exactly, not through a float.
-    let number = round(call.real(0)?, after.len() as i32, f64::round);
+    let number = round(call.real(0)?, fraction_format.len() as i32, f64::round);
     let text = match call.value(0) {
-        Value::Integer(number) => format!("{}.{}", number.unsigned_abs(), "0".repeat(after.len())),
-        _ => fixed_point(number.abs(), after.len()),
+        Value::Integer(number) => format!("{}.{}", number.unsigned_abs(), "0".repeat(fraction_format.len())),
+        _ => fixed_point(number.abs(), fraction_format.len()),
     };
     let (integer, mut fraction) = text.split_once('.').unwrap_or((&text, ""));
     if !is_padded {
         // `FM` drops trailing zeros, except at the positions where the format has a `0`.
-        let significant = fraction.trim_end_matches('0').len();
-        let required = after.trim_end_matches('9').len();
-        fraction = &fraction[..significant.max(required).min(fraction.len())];
+        let significant_digits = fraction.trim_end_matches('0').len();
+        let required_digits = fraction_format.trim_end_matches('9').len();
+        fraction = &fraction[..significant_digits.max(required_digits).min(fraction.len())];
     }
 
     // Fill the format's integer positions from the right. Leading zeros are printed from its first `0` on.
     let integer = if integer == "0" && !fraction.is_empty() { "" } else { integer };
-    let min_digits = before.trim_start_matches(['9', ',']).replace(',', "").len();
+    let min_digits = integer_format.trim_start_matches(['9', ',']).replace(',', "").len();
     let mut digits = format!("{integer:0>min_digits$}");
-    let mut out = String::new();
-    for place in before.chars().rev() {
+    let mut output = String::new();
+    for place in integer_format.chars().rev() {
         if !digits.is_empty() {
-            out.insert(0, if place == ',' { ',' } else { digits.pop().unwrap_or('0') });
+            output.insert(0, if place == ',' { ',' } else { digits.pop().unwrap_or('0') });
         }
     }
     if !digits.is_empty() {
         // The number has more digits than the format, which PostgreSQL shows as hash signs.
-        out = format.replace(['9', '0'], "#");
-    } else if !after.is_empty() {
-        out.extend([".", fraction]);
+        output = format.replace(['9', '0'], "#");
+    } else if !fraction_format.is_empty() {
+        output.extend([".", fraction]);
     }
     // Padding leaves one extra column for the sign.
     let width = if is_padded { format.len() + 1 } else { 0 };
-    Ok(format!("{:>width$}{suffix}", if number < 0.0 { format!("-{out}") } else { out }).into())
+    Ok(format!("{:>width$}{suffix}", if number < 0.0 { format!("-{output}") } else { output }).into())
 }

@@ -86,13 +86,13 @@ fn member(call: &Call<'_>) -> Result<Option<Json>> {
 /// set.
 fn contains(whole: &Json, part: &Json, is_top: bool) -> bool {
     match (whole, part) {
-        (Json::Object(whole), Json::Object(part)) => {
-            part.iter().all(|(key, part)| whole.get(key).is_some_and(|whole| contains(whole, part, false)))
+        (Json::Object(fields), Json::Object(wanted_fields)) => wanted_fields
+            .iter()
+            .all(|(key, wanted)| fields.get(key).is_some_and(|value| contains(value, wanted, false))),
+        (Json::Array(items), Json::Array(wanted_items)) => {
+            wanted_items.iter().all(|wanted| items.iter().any(|item| contains(item, wanted, false)))
         }
-        (Json::Array(whole), Json::Array(part)) => {
-            part.iter().all(|part| whole.iter().any(|whole| contains(whole, part, false)))
-        }
-        (Json::Array(whole), _) => is_top && !part.is_object() && whole.contains(part),
+        (Json::Array(items), _) => is_top && !part.is_object() && items.contains(part),
         _ => whole == part,
     }
 }

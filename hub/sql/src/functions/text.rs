@@ -134,23 +134,23 @@ enum Piece {
     Character(char),
 }
 
-/// Parses the `LIKE` pattern in argument `at`. The following argument is its escape character.
-fn pattern(call: &Call<'_>, at: usize) -> Result<Vec<Piece>> {
-    let text = call.text(at);
-    let escape = call.text(at + 1).chars().next();
+/// Parses the `LIKE` pattern in argument `index`. The following argument is its escape character.
+fn pattern(call: &Call<'_>, index: usize) -> Result<Vec<Piece>> {
+    let text = call.text(index);
+    let escape = call.text(index + 1).chars().next();
     if text.len() > MAX_PATTERN_BYTES {
         return Err(SqlError::data(format!("a LIKE pattern is too large: it has more than {MAX_PATTERN_BYTES} bytes")));
     }
     let mut pieces = Vec::new();
     let mut characters = text.chars();
-    let unfinished =
+    let trailing_escape_error =
         || SqlError::data(format!("the pattern '{text}' ends with its escape character: write that twice"));
-    while let Some(next) = characters.next() {
-        pieces.push(match next {
-            _ if Some(next) == escape => Piece::Character(characters.next().ok_or_else(unfinished)?),
+    while let Some(character) = characters.next() {
+        pieces.push(match character {
+            _ if Some(character) == escape => Piece::Character(characters.next().ok_or_else(trailing_escape_error)?),
             '%' => Piece::Any,
             '_' => Piece::One,
-            _ => Piece::Character(next),
+            _ => Piece::Character(character),
         });
     }
     Ok(pieces)
@@ -173,11 +173,11 @@ fn like(text: &str, pattern: &[Piece], is_same: impl Fn(char, char) -> bool) -> 
         match (piece, rest.next(), &mut last_wildcard) {
             (piece, None, _) => return piece.is_none(),
             (Some(Piece::One), ..) => {}
-            (Some(Piece::Character(wanted)), Some(found), _) if is_same(*wanted, found) => {}
-            (.., Some((start, after))) => {
-                start.next();
-                rest = start.clone();
-                position = *after;
+            (Some(Piece::Character(pattern_char)), Some(text_char), _) if is_same(*pattern_char, text_char) => {}
+            (.., Some((resume_text, resume_position))) => {
+                resume_text.next();
+                rest = resume_text.clone();
+                position = *resume_position;
             }
             (.., None) => return false,
         }
@@ -200,49 +200,53 @@ fn regex(call: &Call<'_>) -> Result<Arc<Regex>> {
     call.0.set_aux(1, regex).map_err(|error| SqlError::data(error.to_string()))
 }
 
-/// Searches the first argument for the regular expression in the second, visits up to `most` matches, and returns their
-/// number. As in PostgreSQL, an empty match can directly follow another match.
-fn for_each_match(call: &Call<'_>, most: usize, mut visit: impl FnMut(Captures<'_>) -> Result<()>) -> Result<usize> {
+/// Searches the first argument for the regular expression in the second, visits up to `max_matches` matches, and
+/// returns their number. As in PostgreSQL, an empty match can directly follow another match.
+fn for_each_match(
+    call: &Call<'_>,
+    max_matches: usize,
+    mut visit: impl FnMut(Captures<'_>) -> Result<()>,
+) -> Result<usize> {
     let text = call.text(0);
     let regex = regex(call)?;
     // At worst, each match reads the whole text and the last argument, which is the replacement if there is one.
     let bytes_per_match = text.len() + call.text(call.0.len() - 1).len();
-    let mut start = 0;
-    let mut count = 0;
-    while count < most
-        && start <= text.len()
-        && let Some(groups) = regex.captures_at(&text, start)
+    let mut search_start = 0;
+    let mut match_count = 0;
+    while match_count < max_matches
+        && search_start <= text.len()
+        && let Some(groups) = regex.captures_at(&text, search_start)
     {
-        if count * bytes_per_match > MAX_SEARCHED_BYTES {
+        if match_count * bytes_per_match > MAX_SEARCHED_BYTES {
             let advice = "write replace() or string_to_array()";
             return Err(SqlError::data(format!("too many matches in a text of {} bytes: {advice}", text.len())));
         }
-        start = groups.get_match().end();
+        search_start = groups.get_match().end();
         // Skip one character after an empty match, or the search would find it again.
         if groups.get_match().is_empty() {
-            start += text[start..].chars().next().map_or(1, char::len_utf8);
+            search_start += text[search_start..].chars().next().map_or(1, char::len_utf8);
         }
-        count += 1;
+        match_count += 1;
         visit(groups)?;
     }
-    Ok(count)
+    Ok(match_count)
 }
 
 /// Implements `regexp_split_to_array`: the parts of the text between the matches.
 fn split_at_matches(call: &Call<'_>) -> Result<Value> {
     let text = call.text(0);
     let mut parts = Vec::new();
-    let mut start = 0;
+    let mut part_start = 0;
     for_each_match(call, usize::MAX, |groups| {
-        let found = groups.get_match();
+        let separator = groups.get_match();
         // An empty match does not split the text at its start or end, or directly after another match.
-        if found.start() < text.len() && found.end() > start {
-            parts.push(&text[start..found.start()]);
-            start = found.end();
+        if separator.start() < text.len() && separator.end() > part_start {
+            parts.push(&text[part_start..separator.start()]);
+            part_start = separator.end();
         }
         Ok(())
     })?;
-    array(parts.into_iter().chain([&text[start..]]).map(Some))
+    array(parts.into_iter().chain([&text[part_start..]]).map(Some))
 }
 
 /// Implements `regexp_replace`: replaces the first match, or every match if the flags include `g`.

@@ -61,9 +61,16 @@ struct Protocol<'a> {
 /// Answers messages until the client leaves.
 pub(super) async fn run(wire: &mut Wire, session: Session) -> Result<()> {
     let (statements, portals, reported) = Default::default();
-    let prepared = session.user.memory().empty("prepared statements");
-    let mut protocol =
-        Protocol { wire, session, status: TransactionStatus::Idle, statements, prepared, portals, reported };
+    let prepared_memory = session.user.memory().empty("prepared statements");
+    let mut protocol = Protocol {
+        wire,
+        session,
+        status: TransactionStatus::Idle,
+        statements,
+        prepared: prepared_memory,
+        portals,
+        reported,
+    };
     protocol.ready().await?;
     // After an error in the extended protocol, everything up to the next Sync is skipped.
     let mut is_skipping = false;
@@ -327,7 +334,8 @@ impl Protocol<'_> {
         let statement = portal.statement.clone();
         let formats = portal.formats.clone();
         // If the client did not ask for a description of this portal, it expects the types that it last received.
-        if !std::mem::replace(&mut portal.is_described, true)
+        let was_described = std::mem::replace(&mut portal.is_described, true);
+        if !was_described
             && let Some(cursor) = &mut portal.cursor
             && let Described::Portal(fields) | Described::Statement(fields) = &*statement.described()
         {

@@ -84,17 +84,18 @@ impl Server {
     /// Registers a session of `user` under a random cancel key. Fails if the hub or the user has too many sessions.
     pub(super) fn register(self: &Arc<Self>, user: &str) -> Result<Registration> {
         let mut sessions = self.sessions();
-        let own = sessions.values().filter(|entry| entry.user == user).count();
-        if sessions.len() >= MAX_SESSIONS || own >= MAX_SESSIONS_PER_USER {
+        let user_sessions = sessions.values().filter(|entry| entry.user == user).count();
+        if sessions.len() >= MAX_SESSIONS || user_sessions >= MAX_SESSIONS_PER_USER {
             let message = format!(
-                "too many connections: a hub allows {MAX_SESSIONS}, and {MAX_SESSIONS_PER_USER} per user; \"{user}\" has {own}"
+                "too many connections: a hub allows {MAX_SESSIONS}, and {MAX_SESSIONS_PER_USER} per user; \
+                 \"{user}\" has {user_sessions}"
             );
             return Err(SqlError::fatal(state::TOO_MANY_CONNECTIONS, message));
         }
-        let key = (rand::random_range(1..i32::MAX), rand::random());
+        let cancel_key = (rand::random_range(1..i32::MAX), rand::random());
         let cancel = Arc::new(Notify::new());
-        sessions.insert(key, Entry { user: user.to_owned(), cancel: cancel.clone() });
-        Ok(Registration { server: self.clone(), key, cancel })
+        sessions.insert(cancel_key, Entry { user: user.to_owned(), cancel: cancel.clone() });
+        Ok(Registration { server: self.clone(), key: cancel_key, cancel })
     }
 
     /// Cancels the statement that a session is running, if any.

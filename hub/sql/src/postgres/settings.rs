@@ -82,16 +82,17 @@ impl Settings {
     /// its parameter `options`. Only an invalid pair in `options` is an error.
     pub fn new(parameters: &BTreeMap<String, String>) -> Result<Self> {
         let mut settings = Self::default();
+        let is_local = false;
         for (name, value) in parameters {
             // Ignore an invalid parameter, because drivers send their machine's encoding and time zone unasked. The hub
             // later reports the values that apply.
-            let _ = settings.set(name, value, false);
+            let _ = settings.set(name, value, is_local);
         }
         let options = parameters.get("options").into_iter().flat_map(|options| options.split_whitespace());
         for option in options.filter(|option| *option != "-c") {
             let option = option.strip_prefix("--").or(option.strip_prefix("-c")).unwrap_or(option);
             let (name, value) = option.split_once('=').unwrap_or((option, ""));
-            settings.set(name, value, false)?;
+            settings.set(name, value, is_local)?;
         }
         Ok(Self { startup: settings.session, ..Self::default() })
     }
@@ -110,13 +111,13 @@ impl Settings {
     /// Checks a value and sets it for the session or, with `is_local`, for the transaction. The value `default`
     /// restores the one from startup.
     pub fn set(&mut self, name: &str, value: &str, is_local: bool) -> Result<()> {
-        let (name, default, values) = find(name)?;
+        let (name, default, allowed_values) = find(name)?;
         let value = if value == "default" { self.startup.get(name).map_or(default, String::as_str) } else { value };
         // Find the value to store, or else a description of what is accepted. A fixed setting stores nothing.
-        let accepted = match values {
+        let checked_value = match allowed_values {
             _ if value.len() > MAX_VALUE_BYTES => Err("a shorter value"),
             Values::Any => Ok(value.to_owned()),
-            Values::Fixed(start) if value.to_ascii_lowercase().starts_with(start) => return Ok(()),
+            Values::Fixed(prefix) if value.to_ascii_lowercase().starts_with(prefix) => return Ok(()),
             Values::Fixed(_) => Err(default),
             Values::Zone => match TimeZone::get(value) {
                 Ok(zone) => Ok(zone.iana_name().unwrap_or(value).to_owned()),
@@ -124,7 +125,7 @@ impl Settings {
             },
             Values::Timeout => timeout(value).map(|_| value.to_owned()).ok_or("a duration such as 500ms"),
         };
-        let value = accepted.map_err(|expected| {
+        let value = checked_value.map_err(|expected| {
             SqlError::new(state::INVALID_PARAMETER_VALUE, format!("cannot set {name} to \"{value}\": use {expected}"))
         })?;
         self.transaction.remove(name);

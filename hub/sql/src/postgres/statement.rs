@@ -77,26 +77,26 @@ impl Statement {
 
     /// Decodes the parameter values of a `Bind` message by the statement's parameter types.
     pub fn decode(&self, bind: &Bind, zone: &TimeZone) -> Result<Vec<Value>> {
-        let given = bind.parameters.len();
-        let expected = self.parameters.len();
-        if given != expected {
-            let message = format!("{given} parameters were given, but the statement has {expected}");
+        let given_count = bind.parameters.len();
+        let expected_count = self.parameters.len();
+        if given_count != expected_count {
+            let message = format!("{given_count} parameters were given, but the statement has {expected_count}");
             return Err(SqlError::new(state::PROTOCOL_VIOLATION, message));
         }
         let formats = Formats(bind.parameter_format_codes.clone());
-        formats.check(given)?;
+        formats.check(given_count)?;
         let values = bind.parameters.iter().zip(&self.parameters).enumerate().map(|(index, (bytes, parameter))| {
             let Some(bytes) = bytes else { return Ok(Value::Null) };
-            let ParameterType { oid, is_given } = *parameter;
-            let binary = formats.is_binary(index);
+            let ParameterType { oid, is_given: is_type_explicit } = *parameter;
+            let is_binary = formats.is_binary(index);
             // Text that does not parse as the inferred type stays text, such as a tag given for a version number.
-            let as_text = || {
-                if is_given || binary || self.types[index].is_temporal() {
+            let fall_back_to_text = || {
+                if is_type_explicit || is_binary || self.types[index].is_temporal() {
                     return None;
                 }
                 values::decode(bytes, Type::Text.oid(), false, zone)
             };
-            values::decode(bytes, oid, binary, zone).or_else(as_text).ok_or_else(|| {
+            values::decode(bytes, oid, is_binary, zone).or_else(fall_back_to_text).ok_or_else(|| {
                 let message = format!(
                     "cannot read parameter ${} (type OID {oid}): use a number, text, boolean, time, interval, bytes or an array",
                     index + 1
