@@ -88,18 +88,19 @@ async fn notified(
         hooks.record_call(hook, &format!("to confirm the SNS subscription, open {url}")).await;
         return Ok(json_response(StatusCode::OK, &serde_json::json!({ "datasets": [] })));
     }
-    let changed =
+    let changes =
         changed_objects(&message).map_err(|error| ApiError::BadRequest(format!("the notification: {error}")))?;
-    let first = changed.first().map(|object| format!("{}/{}", printable(&object.bucket), printable(&object.key)));
-    let datasets = hooks.store(namespace, changed).await?;
+    let first_object =
+        changes.first().map(|object| format!("{}/{}", printable(&object.bucket), printable(&object.key)));
+    let datasets = hooks.store(namespace, changes).await?;
 
     // Tell the user in the hook's status which object was reported first, and which datasets were affected.
-    let about = first.unwrap_or_else(|| "no object".to_owned());
-    let received = match datasets.as_slice() {
-        [] => format!("about {about}: no dataset of the namespace is mounted there"),
-        names => format!("about {about}: datasets {}", names.join(", ")),
+    let subject = first_object.unwrap_or_else(|| "no object".to_owned());
+    let summary = match datasets.as_slice() {
+        [] => format!("about {subject}: no dataset of the namespace is mounted there"),
+        names => format!("about {subject}: datasets {}", names.join(", ")),
     };
-    hooks.record_call(hook, &received).await;
+    hooks.record_call(hook, &summary).await;
     Ok(json_response(StatusCode::OK, &serde_json::json!({ "datasets": datasets })))
 }
 
@@ -136,28 +137,30 @@ async fn record_changes(
     namespace: &str,
     notices: &[Notice],
 ) -> Result<Vec<(String, Vec<usize>)>, ObjectError> {
-    let mut affected = Vec::new();
-    let mut after = None;
+    let mut affected_datasets = Vec::new();
+    let mut last_key = None;
     loop {
         let prefix = Dataset::INFO.namespace_prefix(namespace);
         // Read the latest state. A stale status could list a path as waiting for a scan that has already started, and
         // the new change would then be lost.
         let consistency = Consistency::Linearizable;
-        let request = ListRequest { prefix: prefix.clone(), after, consistency, ..ListRequest::page(PAGE) };
+        let request = ListRequest { prefix: prefix.clone(), after: last_key, consistency, ..ListRequest::page(PAGE) };
         let page = objects.store.list(request).await.map_err(|source| ObjectError::Store { key: prefix, source })?;
         for item in &page.items {
             let dataset = objects.decode::<Dataset>(item)?;
-            let paths: Vec<_> = notices.iter().map(|notice| changed_paths(&dataset.object, &notice.changed)).collect();
-            let indices: Vec<usize> = (0..paths.len()).filter(|index| !paths[*index].is_empty()).collect();
-            if !indices.is_empty() {
+            let paths_by_notice: Vec<_> =
+                notices.iter().map(|notice| changed_paths(&dataset.object, &notice.changed)).collect();
+            let notice_indices: Vec<usize> =
+                (0..paths_by_notice.len()).filter(|index| !paths_by_notice[*index].is_empty()).collect();
+            if !notice_indices.is_empty() {
                 let name = dataset.object.metadata.name.clone();
-                record_change(objects, dataset, &paths.concat()).await?;
-                affected.push((name, indices));
+                record_change(objects, dataset, &paths_by_notice.concat()).await?;
+                affected_datasets.push((name, notice_indices));
             }
         }
         match page.items.last() {
-            Some(last) if page.more => after = Some(last.key.clone()),
-            _ => return Ok(affected),
+            Some(last) if page.more => last_key = Some(last.key.clone()),
+            _ => return Ok(affected_datasets),
         }
     }
 }

@@ -193,7 +193,7 @@ impl Hub {
             let dir = DataDirectory::new(&config.data_dir);
             let record = dir.record()?;
             // Track the clock before anything is dated, so that a jump while the hub was stopped is noticed.
-            let tracking = fluvial_runtime::clock::track(&config.data_dir).boxed();
+            let clock_tracking = fluvial_runtime::clock::track(&config.data_dir).boxed();
             let keys = Arc::new(Keys::open(dir.clone())?);
             let names = config.names.for_certificate();
             let certificate = Arc::new(OwnCertificate::open(
@@ -217,13 +217,13 @@ impl Hub {
 
             // Open the store.
             let dialler = Dialler { credentials, trust_domain: keys.trust_domain().clone() };
-            let options = store::StoreOptions {
+            let store_options = store::StoreOptions {
                 etcd: config.etcd,
                 password: config.etcd_password,
                 timings: config.timings,
                 log: config.log,
             };
-            let store = HubStore::open(&dir, &record, options, &dialler).await?;
+            let store = HubStore::open(&dir, &record, store_options, &dialler).await?;
             dir.add_record_checksum(&record);
 
             // Create the components, start the server, and then start the background tasks.
@@ -231,15 +231,15 @@ impl Hub {
             let components = Components::new(foundation, &dir, config.names.public_addresses, lifetime, config.relay)?;
             let serving =
                 components.serve(listener, config.data_dir, config.certificate_grace_period, config.requests)?;
-            let options = TaskOptions {
-                tracking,
+            let task_options = TaskOptions {
+                tracking: clock_tracking,
                 postgres_listener,
                 plans: config.plans,
                 only_answers: config.only_answers,
                 indexes_files: config.indexes_files,
                 lineage_server: config.lineage_server,
             };
-            Ok(components.spawn_tasks(serving, options))
+            Ok(components.spawn_tasks(serving, task_options))
         }
         .boxed()
     }
@@ -299,17 +299,17 @@ impl Components {
         relay: Option<HubRelay>,
     ) -> Result<Self, RunError> {
         let Foundation { record, keys, dialler, store, clock, .. } = &foundation;
-        let shared: Arc<dyn Store> = Arc::new(store.clone());
-        let objects = Objects { store: shared.clone(), vault: keys.vault() };
+        let shared_store: Arc<dyn Store> = Arc::new(store.clone());
+        let objects = Objects { store: shared_store.clone(), vault: keys.vault() };
         let membership: Arc<dyn Membership> = Arc::new(store.clone());
         let peers = Arc::new(Peers::new(record.node_id, dialler.clone(), membership, public_addresses));
         let blocks = Blocks::open(&dir.blocks()).map_err(RunError::Blocks)?;
         let registry = Arc::new(Registry::default());
-        blocks.join_fleet(peers.clone(), registry.clone(), shared.space());
+        blocks.join_fleet(peers.clone(), registry.clone(), shared_store.space());
         let files = FileIndex::new(dir.file_index(), Arc::new(store.clone()), blocks.getter());
         let issuer = Issuer { keys: keys.clone(), objects: objects.clone(), clock: clock.clone(), lifetime };
-        let denied = Arc::new(DenyList::default());
-        let (revocations, denied_changed) = RevocationWatcher::new(shared.clone(), denied.clone());
+        let deny_list = Arc::new(DenyList::default());
+        let (revocations, denied_changed) = RevocationWatcher::new(shared_store.clone(), deny_list.clone());
         let (recovering_tx, recovering) = recovery::channel();
         let context = SessionContext {
             objects: objects.clone(),
@@ -321,7 +321,7 @@ impl Components {
             peers,
             issuer,
             relay,
-            denied,
+            denied: deny_list,
             denied_changed,
             recovering,
         };
@@ -333,7 +333,7 @@ impl Components {
             files,
             saver,
             sessions,
-            audit: AuditBuffer::new(shared),
+            audit: AuditBuffer::new(shared_store),
             rights: AuthorizationCache::default(),
             namespaces: Namespaces::default(),
             revocations,
@@ -374,14 +374,14 @@ impl Components {
         let SessionContext { objects, peers, .. } = context;
 
         // Build the gRPC services, and the state of the REST API and the PostgreSQL port.
-        let own = OwnState {
+        let own_state = OwnState {
             store: objects.store.clone(),
             blocks: context.blocks.clone(),
             data_dir,
             credentials: credentials.clone(),
             trust_domain: trust_domain.clone(),
         };
-        let grpc = self.grpc_router(own.clone());
+        let grpc = self.grpc_router(own_state.clone());
         let memory = MemoryBudget::new(limits.memory_bytes);
         // User queries and metrics have separate engines, so that a scrape never waits for a user's query.
         let catalog = QueryEngine::open(Arc::new(store.clone()), limits.queries).with_files(files.clone());
@@ -392,7 +392,7 @@ impl Components {
         let requests = RequestMetrics::default();
         let metrics = MetricSources {
             started: clock.now(),
-            own,
+            own: own_state,
             requests: requests.clone(),
             memory: memory.clone(),
             catalog: QueryEngine::open(Arc::new(store.clone()), Limits { connections: 1, ..Limits::default() }),
@@ -407,13 +407,13 @@ impl Components {
             (api.catalog.clone(), audit.clone()),
         );
         // Each router answers its own routes and passes on the rest: web page, hooks, the hub's own, and finally the API.
-        let api = crate::api::router(api);
-        let (rest, hook_task) =
-            hooks::router(objects.clone(), clock.clone(), routes::router(routes_state.clone(), api));
+        let api_router = crate::api::router(api);
+        let (rest_router, hook_task) =
+            hooks::router(objects.clone(), clock.clone(), routes::router(routes_state.clone(), api_router));
         let splices = Arc::new(Splices::new(context.registry.clone(), peers.clone(), context.relay.as_ref()));
         let services = Services {
             grpc,
-            rest: crate::web::router(objects.clone(), rest),
+            rest: crate::web::router(objects.clone(), rest_router),
             requests,
             peers: peers.clone(),
             splices,
@@ -495,7 +495,7 @@ impl Components {
         }
 
         // Start the reports of elections, and the controllers, which act only while this hub leads.
-        let planning = PlannerContext {
+        let planner_context = PlannerContext {
             objects: objects.clone(),
             clock: Arc::new(RecordClock(clock.clone())),
             liveness: liveness.clone(),
@@ -503,14 +503,14 @@ impl Components {
             needs_resync: Arc::default(),
         };
         if options.only_answers {
-            tasks.spawn(planner::run_liveness(planning));
+            tasks.spawn(planner::run_liveness(planner_context));
         } else if options.plans {
             tasks.spawn(elections::report(store.clone(), objects.clone(), clock).boxed());
             tasks.spawn(controllers::run_write_checks(routes_state.clone()));
             tasks.spawn(controllers::run_orphan_checks(routes_state.clone()));
             tasks.spawn(controllers::run_version_comparisons(routes_state.clone()));
             tasks.spawn(controllers::run_health_checks(routes_state));
-            tasks.set.spawn(planner::run(planning, cancel.clone()));
+            tasks.set.spawn(planner::run(planner_context, cancel.clone()));
         }
         tracing::info!(id = record.node_id, address = %server.address(), "hub started");
         RunningHub {

@@ -83,7 +83,7 @@ async fn serve(State(objects): State<Objects>, request: Request) -> Response {
         Some("") => INDEX,
         Some(name) => name,
     };
-    let Some((_, media_type, contents)) = FILES.iter().find(|(known, ..)| *known == name) else {
+    let Some((_, media_type, contents)) = FILES.iter().find(|(file_name, ..)| *file_name == name) else {
         return ApiError::NoSuchPath { path: printable(path) }.into_response();
     };
     let policy = if name == INDEX { policy(&providers(&objects).await) } else { POLICY.to_owned() };
@@ -106,9 +106,9 @@ async fn serve(State(objects): State<Objects>, request: Request) -> Response {
 /// The identity providers that the page offers. If the store is unavailable the list is empty, so that the page still
 /// loads and can say what is wrong.
 async fn providers(objects: &Objects) -> Vec<IdentityProvider> {
-    let all = objects.list::<IdentityProvider>(Consistency::Stale).await.unwrap_or_default();
-    let all = all.into_iter().map(|stored| stored.object);
-    all.filter(|provider| provider.metadata.annotations.contains_key(CLIENT_ID)).collect()
+    let stored_providers = objects.list::<IdentityProvider>(Consistency::Stale).await.unwrap_or_default();
+    let providers = stored_providers.into_iter().map(|stored| stored.object);
+    providers.filter(|provider| provider.metadata.annotations.contains_key(CLIENT_ID)).collect()
 }
 
 /// The sign-in settings that the page loads from `/ui/config`: the OAuth parameters of each identity provider.

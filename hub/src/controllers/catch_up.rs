@@ -29,26 +29,26 @@ struct Row {
 
 /// Updates datasets from the copies in a Storage that are newer than the hub's records, as after a restore of the hub.
 ///
-/// Such a copy shows up as a conflict, and only a new conflict starts an inventory of the Storage. `inventoried` holds
-/// the URIs of the conflicting copies that an earlier inventory has covered.
+/// Such a copy shows up as a conflict, and only a new conflict starts an inventory of the Storage. `inventoried_uris`
+/// holds the conflicting copies that an earlier inventory has covered.
 pub(super) async fn run(
     state: &RoutesState,
     storage: &Storage,
     clusters: &BTreeMap<String, Cluster>,
-    inventoried: &mut BTreeSet<String>,
+    inventoried_uris: &mut BTreeSet<String>,
 ) -> Result<(), ApiError> {
-    let conflicts = conflicts(state, storage).await?;
-    if !conflicts.is_subset(inventoried) {
-        let id = fresh_uid();
-        for number in 0.. {
-            let page = Box::pin(inventory_page(state, storage, clusters, (&id, number), false)).await?;
-            for found in &page.copies {
-                let Some(name) = adoption::name_of(found) else { continue };
+    let conflicting_uris = conflicts(state, storage).await?;
+    if !conflicting_uris.is_subset(inventoried_uris) {
+        let inventory_id = fresh_uid();
+        for page_number in 0.. {
+            let page = Box::pin(inventory_page(state, storage, clusters, (&inventory_id, page_number), false)).await?;
+            for found_copy in &page.copies {
+                let Some(name) = adoption::name_of(found_copy) else { continue };
                 let catch_up = |dataset: &mut Dataset| {
                     let now = state.issuer.clock.now();
                     let inputs = Inputs { storage, existing: Some(dataset), occupants: &[], clusters, now };
-                    let Some(newer) = adoption::catch_up(&inputs, found) else { return false };
-                    *dataset = newer;
+                    let Some(updated_dataset) = adoption::catch_up(&inputs, found_copy) else { return false };
+                    *dataset = updated_dataset;
                     true
                 };
                 update(state, name, catch_up).await?;
@@ -58,7 +58,7 @@ pub(super) async fn run(
             }
         }
     }
-    *inventoried = conflicts;
+    *inventoried_uris = conflicting_uris;
     Ok(())
 }
 
@@ -71,12 +71,12 @@ async fn conflicts(state: &RoutesState, storage: &Storage) -> Result<BTreeSet<St
         sql_literal(&storage.metadata.name)
     );
     let rows: Vec<Row> = query(state, &sql).await?;
-    let mut found = BTreeSet::new();
+    let mut uris = BTreeSet::new();
     for Row { namespace, dataset } in rows {
         let stored = state.objects.get::<Dataset>(&namespace, &dataset, Consistency::Stale).await?;
-        let homes = stored.and_then(|stored| stored.object.status).map(|status| status.homes).unwrap_or_default();
-        let homes = homes.into_iter().filter(|copy| copy.is_in(storage) && copy.claim.conflict.is_some());
-        found.extend(homes.map(|copy| copy.uri));
+        let copies = stored.and_then(|stored| stored.object.status).map(|status| status.homes).unwrap_or_default();
+        let conflicting_copies = copies.into_iter().filter(|copy| copy.is_in(storage) && copy.claim.conflict.is_some());
+        uris.extend(conflicting_copies.map(|copy| copy.uri));
     }
-    Ok(found)
+    Ok(uris)
 }

@@ -148,28 +148,30 @@ pub(super) async fn relevant_clusters(
     state: &RoutesState,
     storage: &Storage,
 ) -> Result<BTreeMap<String, Cluster>, ApiError> {
-    let own =
+    let own_cluster =
         state.objects.get::<Cluster>("", &storage.spec.cluster, Consistency::Stale).await?.map(|stored| stored.object);
     let needs_identity = storage.spec.options.contains_key(lending::OPTION);
     // Another cluster is needed only to lend its cloud identity, or to reach a remote Storage whose own cluster is not
     // ready.
     let own_is_enough = !needs_identity
-        && (storage.is_local() || own.as_ref().is_none_or(|cluster| cluster.state() == ClusterState::Ready));
-    let relevant = if own_is_enough { Vec::from_iter(own) } else { clusters(&state.objects, needs_identity).await? };
-    let mut relevant: BTreeMap<_, _> =
-        relevant.into_iter().map(|cluster| (cluster.metadata.name.clone(), cluster)).collect();
+        && (storage.is_local() || own_cluster.as_ref().is_none_or(|cluster| cluster.state() == ClusterState::Ready));
+    let candidates =
+        if own_is_enough { Vec::from_iter(own_cluster) } else { clusters(&state.objects, needs_identity).await? };
+    let mut clusters_by_name: BTreeMap<_, _> =
+        candidates.into_iter().map(|cluster| (cluster.metadata.name.clone(), cluster)).collect();
     if !own_is_enough {
         let grants = fluvial_hub_core::grants::load(&state.objects).await?;
-        let allowed = maintenance_clusters(&grants, &Need::Storage(storage.metadata.name.clone()), &relevant);
-        relevant.retain(|name, _| *name == storage.spec.cluster || allowed.contains(name));
+        let allowed_names =
+            maintenance_clusters(&grants, &Need::Storage(storage.metadata.name.clone()), &clusters_by_name);
+        clusters_by_name.retain(|name, _| *name == storage.spec.cluster || allowed_names.contains(name));
     }
-    Ok(relevant)
+    Ok(clusters_by_name)
 }
 
 /// Asks an agent to check the Storage and the next batch of its copies, and stores what has changed.
 async fn check_once(state: &RoutesState, storage: &Storage, check: &mut HealthCheck) -> Result<(), ApiError> {
     // Choose the cluster whose agent runs the check.
-    let began = state.issuer.clock.now();
+    let started_at = state.issuer.clock.now();
     let clusters = relevant_clusters(state, storage).await?;
     let is_empty = storage.status.as_ref().is_none_or(|status| status.homes == 0 && status.outage.is_none());
     let cluster = match availability::choose_checker(storage, &clusters) {
@@ -178,8 +180,12 @@ async fn check_once(state: &RoutesState, storage: &Storage, check: &mut HealthCh
         HealthChecker::Agent(cluster) => cluster,
         HealthChecker::Unable => return record_outage(state, storage, None).await,
         HealthChecker::Nobody(reason, message) => {
-            return record_outage(state, storage, Some(Outage { reason: reason.to_owned(), message, since: began }))
-                .await;
+            return record_outage(
+                state,
+                storage,
+                Some(Outage { reason: reason.to_owned(), message, since: started_at }),
+            )
+            .await;
         }
     };
 
@@ -188,9 +194,9 @@ async fn check_once(state: &RoutesState, storage: &Storage, check: &mut HealthCh
         return Box::pin(catch_up::run(state, storage, &clusters, &mut check.inventoried)).await;
     }
     // After a change or during an outage, take the larger batch, so that all copies are checked sooner.
-    let batch =
+    let batch_size =
         if check.found_change || storage.outage().is_some() { FOLDER_PACE.copies } else { pace(storage).copies };
-    let rows = next_copies(state, storage, check, batch).await?;
+    let rows = next_copies(state, storage, check, batch_size).await?;
     let (rows, copies): (Vec<Row>, Vec<CheckedCopy>) = rows
         .into_iter()
         .filter_map(|row| {
@@ -200,12 +206,12 @@ async fn check_once(state: &RoutesState, storage: &Storage, check: &mut HealthCh
 
     // Ask the agent for one file in each copy. A problem that it reports concerns the Storage. Any other error concerns
     // the agent, and starts no outage.
-    let found: Vec<CheckedCopy> = match look_for(state, cluster, storage, &copies).await? {
-        Ok(found) => found,
+    let checked_copies: Vec<CheckedCopy> = match look_for(state, cluster, storage, &copies).await? {
+        Ok(results) => results,
         Err(AgentRequestError::Problem { problem, .. }) => {
             // A single failure is not yet an outage. Check again at the next tick.
             let Some(since) = check.failing_since else {
-                check.failing_since = Some(began);
+                check.failing_since = Some(started_at);
                 check.next = None;
                 return Ok(());
             };
@@ -222,24 +228,7 @@ async fn check_once(state: &RoutesState, storage: &Storage, check: &mut HealthCh
         }
     };
     check.failing_since = None;
-    check.found_change = false;
-    if check.files.len() > MAX_FILES {
-        check.files.clear();
-    }
-    // A changed copy is always recorded. Of the unchanged ones, only a few get a new time, since each costs a write.
-    let mut refreshes_left = 0..MAX_DATES;
-    for (row, CheckedCopy { path, file }) in rows.iter().zip(found) {
-        let is_there = file.is_some();
-        let was_missing = row.state == Reason::Missing.as_str();
-        let has_changed = is_there == was_missing;
-        if has_changed || (is_there && availability::is_stale(row.seen_at, began) && refreshes_left.next().is_some()) {
-            let record = |dataset: &mut Dataset| {
-                availability::record_health_check(dataset, &storage.metadata.name, &row.uri, is_there, began)
-            };
-            check.found_change |= update(state, (&row.namespace, &row.dataset), record).await? && has_changed;
-        }
-        check.files.extend(file.map(|file| (path, file)));
-    }
+    record_copies(state, storage, check, &rows, checked_copies, started_at).await?;
     // Do not end an outage while checks still find changed copies: a Storage may have come back empty, and its copies
     // must not count as available again.
     if check.found_change {
@@ -250,6 +239,38 @@ async fn check_once(state: &RoutesState, storage: &Storage, check: &mut HealthCh
     Box::pin(catch_up::run(state, storage, &clusters, &mut check.inventoried)).await
 }
 
+/// Records in the datasets which of their copies a health check has found. `rows` and `checked_copies` describe the
+/// same copies in the same order. Sets `check.found_change` if a copy has vanished or come back.
+async fn record_copies(
+    state: &RoutesState,
+    storage: &Storage,
+    check: &mut HealthCheck,
+    rows: &[Row],
+    checked_copies: Vec<CheckedCopy>,
+    started_at: Timestamp,
+) -> Result<(), ApiError> {
+    check.found_change = false;
+    if check.files.len() > MAX_FILES {
+        check.files.clear();
+    }
+    // A changed copy is always recorded. Of the unchanged ones, only a few get a new time, since each costs a write.
+    let mut refreshes_left = 0..MAX_DATES;
+    for (row, CheckedCopy { path, file }) in rows.iter().zip(checked_copies) {
+        let is_present = file.is_some();
+        let was_missing = row.state == Reason::Missing.as_str();
+        let has_changed = is_present == was_missing;
+        let needs_refresh = !has_changed && is_present && availability::is_stale(row.seen_at, started_at);
+        if has_changed || (needs_refresh && refreshes_left.next().is_some()) {
+            let record = |dataset: &mut Dataset| {
+                availability::record_health_check(dataset, &storage.metadata.name, &row.uri, is_present, started_at)
+            };
+            check.found_change |= update(state, (&row.namespace, &row.dataset), record).await? && has_changed;
+        }
+        check.files.extend(file.map(|file| (path, file)));
+    }
+    Ok(())
+}
+
 /// Whether checking the Storage would only cost requests, because nothing would react to an outage or a lost copy. A
 /// Storage with a suspected fault is never idle.
 async fn is_idle(state: &RoutesState, storage: &Storage, check: &mut HealthCheck) -> Result<bool, ApiError> {
@@ -257,8 +278,8 @@ async fn is_idle(state: &RoutesState, storage: &Storage, check: &mut HealthCheck
     if may_have_fault || storage.spec.check_every.is_some() {
         return Ok(false);
     }
-    let asked = Instant::now();
-    if check.idle_until.is_some_and(|until| asked < until) {
+    let started_at = Instant::now();
+    if check.idle_until.is_some_and(|until| started_at < until) {
         return Ok(true);
     }
     let sql = format!(
@@ -275,7 +296,7 @@ async fn is_idle(state: &RoutesState, storage: &Storage, check: &mut HealthCheck
         state.issuer.clock.now() - AFTER_FAILURE
     );
     let is_idle = query::<IgnoredAny>(state, &sql).await?.is_empty();
-    check.idle_until = is_idle.then(|| asked + asked.elapsed() * IDLE_PAUSE_FACTOR);
+    check.idle_until = is_idle.then(|| started_at + started_at.elapsed() * IDLE_PAUSE_FACTOR);
     Ok(is_idle)
 }
 
@@ -329,11 +350,11 @@ async fn next_copies(
             check.cursor.each_ref().map(|text| sql_literal(text)).join(", "),
         );
         let rows: Vec<Row> = query(state, &sql).await?;
-        let next = match rows.last() {
+        let next_cursor = match rows.last() {
             Some(row) if rows.len() == limit => [&row.namespace, &row.dataset, &row.uri].map(String::clone),
             _ => Default::default(),
         };
-        let [previous_namespace, ..] = std::mem::replace(&mut check.cursor, next);
+        let [previous_namespace, ..] = std::mem::replace(&mut check.cursor, next_cursor);
         // If nothing follows the cursor, query once more from the start.
         if previous_namespace.is_empty() || !rows.is_empty() {
             return Ok(rows);
@@ -343,39 +364,43 @@ async fn next_copies(
 
 /// Stores the beginning of a Storage's outage, or its end if `outage` is `None`. Nothing is written while the reason
 /// stays the same, although the message may differ with every failure.
-async fn record_outage(state: &RoutesState, checked: &Storage, outage: Option<Outage>) -> Result<(), ApiError> {
-    let reason = |outage: Option<&Outage>| outage.map(|outage| outage.reason.clone());
-    if reason(checked.outage()) == reason(outage.as_ref()) {
+async fn record_outage(state: &RoutesState, checked_storage: &Storage, outage: Option<Outage>) -> Result<(), ApiError> {
+    let reason_of = |outage: Option<&Outage>| outage.map(|outage| outage.reason.clone());
+    if reason_of(checked_storage.outage()) == reason_of(outage.as_ref()) {
         return Ok(());
     }
-    let meta = &checked.metadata;
+    let checked_meta = &checked_storage.metadata;
     let now = state.issuer.clock.now();
     let record = |storage: &mut Storage| {
         // Discard the result if the Storage was replaced or edited during the check.
-        if (&storage.metadata.uid, storage.metadata.generation) != (&meta.uid, meta.generation) {
+        if (&storage.metadata.uid, storage.metadata.generation) != (&checked_meta.uid, checked_meta.generation) {
             return false;
         }
         let status = storage.status.get_or_insert_default();
         // An outage keeps its start time when its reason changes.
-        let since = status.outage.as_ref().map(|earlier| earlier.since);
-        status.outage = outage.clone().map(|outage| Outage { since: since.unwrap_or(outage.since), ..outage });
+        let earlier_start = status.outage.as_ref().map(|earlier| earlier.since);
+        status.outage = outage.clone().map(|outage| Outage { since: earlier_start.unwrap_or(outage.since), ..outage });
         let readiness = match &outage {
             Some(outage) => Readiness::new(Health::Reconciling, Reason::Unreachable.as_str(), &outage.message),
             None => Readiness::new(Health::Reconciling, "NotChecked", "it answers again, and is yet to be written to"),
         };
-        readiness.record(&mut status.conditions, meta.generation, now);
+        readiness.record(&mut status.conditions, checked_meta.generation, now);
         if outage.is_none() {
             status.recovered_time = status.recovered_time.max(Some(now));
         }
         true
     };
-    if update(state, ("", &meta.name), record).await? {
+    if update(state, ("", &checked_meta.name), record).await? {
         match outage {
             Some(outage) => {
-                warn!(storage = meta.name, why = outage.message, "a Storage is unreachable, so its copies do not count")
+                warn!(
+                    storage = checked_meta.name,
+                    why = outage.message,
+                    "a Storage is unreachable, so its copies do not count"
+                )
             }
             // Also a warning, so that a log that shows the start of an outage shows its end.
-            None => warn!(storage = meta.name, "a Storage is reachable again"),
+            None => warn!(storage = checked_meta.name, "a Storage is reachable again"),
         }
     }
     Ok(())

@@ -80,12 +80,12 @@ impl OrphanCheck {
             Some((record, CheckedCopy { file: self.files.get(&path).cloned(), path }))
         };
         let (records, copies): (Vec<_>, Vec<_>) = page.items.into_iter().filter_map(with_copy).unzip();
-        let found = look_for(state, cluster, storage, &copies).await?;
-        let found = found.map_err(|error| ApiError::NotNow { message: error.to_string() })?;
+        let answer = look_for(state, cluster, storage, &copies).await?;
+        let checked_copies = answer.map_err(|error| ApiError::NotNow { message: error.to_string() })?;
         if self.files.len() > MAX_FILES {
             self.files.clear();
         }
-        for (record, CheckedCopy { path, file }) in records.into_iter().zip(found) {
+        for (record, CheckedCopy { path, file }) in records.into_iter().zip(checked_copies) {
             if let Some(file) = file {
                 self.files.insert(path, file);
             } else {

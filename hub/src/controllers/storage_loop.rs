@@ -47,14 +47,14 @@ pub(super) fn run<C: StorageController>(state: RoutesState) -> BoxFuture<'static
     Box::pin(async move {
         // A slot is `None` while its check runs, because the check owns the controller.
         let mut slots: HashMap<C::Key, Option<C>> = HashMap::new();
-        let mut running = FuturesUnordered::<BoxFuture<'_, (C::Key, C)>>::new();
+        let mut running_checks = FuturesUnordered::<BoxFuture<'_, (C::Key, C)>>::new();
         let mut tick = tokio::time::interval(TICK);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut cache = StorageCache::new(C::selects);
         loop {
             // Until the next tick, put the controllers of finished checks back into their slots.
             tokio::select! {
-                Some((key, controller)) = running.next() => {
+                Some((key, controller)) = running_checks.next() => {
                     if let Some(slot) = slots.get_mut(&key) {
                         *slot = Some(controller);
                     }
@@ -65,20 +65,20 @@ pub(super) fn run<C: StorageController>(state: RoutesState) -> BoxFuture<'static
             let Some(storages) = cache.if_leader(&state).await else { continue };
             // Rebuild the slots, which drops those of Storages that are no longer selected, and start the checks that
             // are due.
-            let mut previous = std::mem::take(&mut slots);
+            let mut previous_slots = std::mem::take(&mut slots);
             let now = Instant::now();
             for storage in storages {
                 let key = C::key(storage);
-                let mut slot = previous.remove(&key).unwrap_or_else(|| Some(C::new(storage, now)));
+                let mut slot = previous_slots.remove(&key).unwrap_or_else(|| Some(C::new(storage, now)));
                 let is_due = slot.as_mut().is_some_and(|controller| controller.due_time(storage, now) <= now);
                 if is_due
-                    && running.len() < C::CONCURRENCY
+                    && running_checks.len() < C::CONCURRENCY
                     && let Some(mut controller) = slot.take()
                 {
                     let state = &state;
                     let storage = storage.clone();
                     let key = key.clone();
-                    running.push(Box::pin(async move {
+                    running_checks.push(Box::pin(async move {
                         controller.check(state, &storage).await;
                         (key, controller)
                     }));

@@ -39,16 +39,16 @@ fn is_leader(state: &RoutesState) -> bool {
 async fn follow(state: &RoutesState) -> Result<(), ApiError> {
     let store = &*state.objects.store;
     let prefix = Dataset::INFO.prefix();
-    let mut due = BTreeSet::new();
-    let listed = visit_all(store, &prefix, Consistency::Stale, |page| {
-        due.extend(page.iter().filter_map(|dataset| if_due(state, dataset)))
+    let mut due_datasets = BTreeSet::new();
+    let listing = visit_all(store, &prefix, Consistency::Stale, |page| {
+        due_datasets.extend(page.iter().filter_map(|dataset| if_due(state, dataset)))
     });
-    let mut watch = store.watch(&prefix, listed.await?).await?;
+    let mut watch = store.watch(&prefix, listing.await?).await?;
     while is_leader(state) {
-        for (namespace, name) in std::mem::take(&mut due) {
+        for (namespace, name) in std::mem::take(&mut due_datasets) {
             Box::pin(compare(state, &namespace, &name)).await?;
         }
-        due.extend(watch.next().await?.iter().filter_map(|event| if_due(state, event.value.as_ref()?)));
+        due_datasets.extend(watch.next().await?.iter().filter_map(|event| if_due(state, event.value.as_ref()?)));
     }
     Ok(())
 }
@@ -67,20 +67,20 @@ fn if_due(state: &RoutesState, stored: &KeyValue) -> Option<(String, String)> {
 
 /// Compares the manifests of a dataset's versions on a blocking thread, and stores the result in its status.
 async fn compare(state: &RoutesState, namespace: &str, name: &str) -> Result<(), ApiError> {
-    let found = state.objects.get::<Dataset>(namespace, name, Consistency::Stale).await?;
-    let Some(Dataset { metadata, status: Some(mut status), .. }) = found.map(|stored| stored.object) else {
+    let stored_dataset = state.objects.get::<Dataset>(namespace, name, Consistency::Stale).await?;
+    let Some(Dataset { metadata, status: Some(mut status), .. }) = stored_dataset.map(|stored| stored.object) else {
         return Ok(());
     };
-    let get = state.blocks.getter();
-    let compared = fluvial_runtime::spawn_blocking(move || {
-        unchanged_files::compare(&mut status, &get);
+    let get_block = state.blocks.getter();
+    let comparison = fluvial_runtime::spawn_blocking(move || {
+        unchanged_files::compare(&mut status, &get_block);
         Box::new(status)
     });
-    let Ok(compared) = compared.await else { return Ok(()) };
+    let Ok(compared_status) = comparison.await else { return Ok(()) };
     // If the dataset has changed meanwhile, the watch brings it up again.
     let apply = |dataset: &mut Dataset| {
         dataset.metadata.uid == metadata.uid
-            && unchanged_files::apply(dataset.status.get_or_insert_default(), &compared)
+            && unchanged_files::apply(dataset.status.get_or_insert_default(), &compared_status)
     };
     update(state, (namespace, name), apply).await.map(drop)
 }

@@ -33,16 +33,16 @@ pub(super) async fn record_events(
     let header = |name: &str| headers.get(name).and_then(|value| value.to_str().ok()).map(str::to_owned);
     let events = cloudevent::events(header, &body).map_err(|error| ApiError::BadRequest(error.to_string()))?;
     for _ in 0..MAX_ATTEMPTS {
-        let counted = hook.object.record_events(&events, hooks.clock.now()).map_err(ApiError::BadRequest)?;
-        let Some((status, new)) = counted else { return Ok(json_response(StatusCode::OK, &json!({ "new": 0 }))) };
-        let object = SourceHook { status: Some(status), ..hook.object };
-        let txn = Txn::replace(object.key(), hook.revision, hooks.objects.encode(&object)?);
+        let update = hook.object.record_events(&events, hooks.clock.now()).map_err(ApiError::BadRequest)?;
+        let Some((status, new_count)) = update else { return Ok(json_response(StatusCode::OK, &json!({ "new": 0 }))) };
+        let updated_hook = SourceHook { status: Some(status), ..hook.object };
+        let txn = Txn::replace(updated_hook.key(), hook.revision, hooks.objects.encode(&updated_hook)?);
         if let TxnOutcome::Committed { .. } = hooks.objects.txn(txn).await? {
-            return Ok(json_response(StatusCode::OK, &json!({ "new": new })));
+            return Ok(json_response(StatusCode::OK, &json!({ "new": new_count })));
         }
-        let latest = hooks.objects.get(&namespace, &name, Consistency::Linearizable).await?;
+        let latest_hook = hooks.objects.get(&namespace, &name, Consistency::Linearizable).await?;
         // A hook that was deleted meanwhile gets the same answer as an unknown one.
-        hook = latest.ok_or(ApiError::BadToken)?;
+        hook = latest_hook.ok_or(ApiError::BadToken)?;
     }
     let message = "too many events at once: try again".to_owned();
     Err(ApiError::Unavailable { message, retry_after_seconds: 1 })

@@ -44,9 +44,9 @@ pub(super) struct Hooks {
 
 /// Reads a request's body. Fails if it has more than `MAX_BODY` bytes or arrives too slowly.
 pub(super) async fn read(body: Body) -> Result<Bytes, ApiError> {
-    let read = tokio::time::timeout(BODY_TIMEOUT, axum::body::to_bytes(body, MAX_BODY)).await;
-    let read = read.map_err(|_| ApiError::TooSlow { seconds: BODY_TIMEOUT.as_secs() })?;
-    read.map_err(|_| ApiError::TooLarge { limit: MAX_BODY })
+    let timed_result = tokio::time::timeout(BODY_TIMEOUT, axum::body::to_bytes(body, MAX_BODY)).await;
+    let body_result = timed_result.map_err(|_| ApiError::TooSlow { seconds: BODY_TIMEOUT.as_secs() })?;
+    body_result.map_err(|_| ApiError::TooLarge { limit: MAX_BODY })
 }
 
 impl Hooks {
@@ -61,27 +61,31 @@ impl Hooks {
         headers: &HeaderMap,
         uri: &http::Uri,
     ) -> Result<Stored<SourceHook>, ApiError> {
-        let given = headers.get(AUTHORIZATION).and_then(|value| value.to_str().ok());
-        let given = given.and_then(|text| text.strip_prefix("Bearer ")).map(str::trim);
-        let unknown = || ApiError::BadToken;
+        let authorization = headers.get(AUTHORIZATION).and_then(|value| value.to_str().ok());
+        let header_token = authorization.and_then(|text| text.strip_prefix("Bearer ")).map(str::trim);
+        let bad_token = || ApiError::BadToken;
         // The token may also be in the query string, because Ceph and Amazon SNS can be configured only with a URL.
         let query = Options::parse(uri.query()).unwrap_or_default();
-        let given = given.or_else(|| query.text("token")).ok_or_else(unknown)?;
+        let given_token = header_token.or_else(|| query.text("token")).ok_or_else(bad_token)?;
         let hook: Option<Stored<SourceHook>> = self.objects.get(namespace, name, Consistency::Stale).await?;
-        let hook = hook.ok_or_else(unknown)?;
+        let hook = hook.ok_or_else(bad_token)?;
         let reference = &hook.object.spec.token_secret_ref;
-        let token = self.objects.secret_value(namespace, &reference.name, &reference.key).await?;
-        let token = token.ok_or_else(unknown)?;
-        if token.len() < MIN_TOKEN_BYTES {
+        let expected_token = self.objects.secret_value(namespace, &reference.name, &reference.key).await?;
+        let expected_token = expected_token.ok_or_else(bad_token)?;
+        if expected_token.len() < MIN_TOKEN_BYTES {
             tracing::warn!(
                 namespace,
                 hook = name,
                 "the hook's token is shorter than {MIN_TOKEN_BYTES} bytes: all calls are rejected"
             );
-            return Err(unknown());
+            return Err(bad_token());
         }
         // BLAKE3 hashes compare in constant time.
-        if blake3::hash(given.as_bytes()) == blake3::hash(token.as_bytes()) { Ok(hook) } else { Err(unknown()) }
+        if blake3::hash(given_token.as_bytes()) == blake3::hash(expected_token.as_bytes()) {
+            Ok(hook)
+        } else {
+            Err(bad_token())
+        }
     }
 
     /// Queues a notification and waits until it is stored. Returns the names of the affected datasets.

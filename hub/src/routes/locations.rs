@@ -78,14 +78,14 @@ async fn answer(
     }
     if request.list.is_some() || request.compare {
         // The answer names files, so the caller needs the permission to list the files of datasets.
-        let tree = ActionTarget::Resource {
+        let file_listings = ActionTarget::Resource {
             group: DATA_GROUP,
             resource: "datasets",
             subresource: "tree",
             namespace,
             name: "",
         };
-        crate::api::allowed(&api.extensions, Verb::Get, tree, None)?;
+        crate::api::allowed(&api.extensions, Verb::Get, file_listings, None)?;
     }
     let command = Box::pin(Command::new(state, api, namespace, request)).await?;
     if command.only_reads() {
@@ -97,20 +97,20 @@ async fn answer(
     loop {
         // The commands of a namespace run one at a time, so that each sees the objects and the sync that the previous
         // command has stored. A dry run stores nothing, so it does not wait.
-        let turn = if command.request.dry_run { None } else { Some(state.locations.take(namespace).await) };
-        let known = Box::pin(known::load(state, api, namespace, &command.request, &uris)).await?;
+        let namespace_lock = if command.request.dry_run { None } else { Some(state.locations.take(namespace).await) };
+        let known_objects = Box::pin(known::load(state, api, namespace, &command.request, &uris)).await?;
         let may_wait = Instant::now() < deadline;
         // An empty arm means a temporary conflict, after which the loop plans again.
-        match locations::plan(&command.inputs(&known)) {
+        match locations::plan(&command.inputs(&known_objects)) {
             Err(refusal) if refusal.is_temporary && may_wait => {}
             Err(refusal) => return Err(refused(refusal.message)),
-            Ok(plan) => match Box::pin(carry_out(state, api, &command, &known, &plan)).await {
+            Ok(plan) => match Box::pin(carry_out(state, api, &command, &known_objects, &plan)).await {
                 Ok(answer) => return Ok(answer),
                 Err(Failure::Overtaken(_)) if may_wait => {}
                 Err(Failure::Overtaken(error) | Failure::Other(error)) => return Err(error),
             },
         }
-        drop(turn);
+        drop(namespace_lock);
         tokio::time::sleep(backoff.next_delay()).await;
     }
 }
@@ -118,12 +118,12 @@ async fn answer(
 /// Lists one location, or compares two.
 async fn read(state: &RoutesState, command: &Command) -> Result<LocationAnswer, ApiError> {
     let Command { request, caller, .. } = command;
-    let found = command.locations();
-    for location in &found {
+    let probed_locations = command.locations();
+    for location in &probed_locations {
         locations::require_usable(request, location).map_err(|refusal| refused(refusal.message))?;
     }
     let mut answer = LocationAnswer { warnings: command.warnings.clone(), ..LocationAnswer::default() };
-    match found[..] {
+    match probed_locations[..] {
         [only] if !request.compare => {
             Box::pin(list::page(state, &only.cluster, caller, &only.end, request, &mut answer)).await?
         }
@@ -164,12 +164,12 @@ async fn carry_out(
     state: &RoutesState,
     api: &Api,
     command: &Command,
-    known: &Known,
+    known_objects: &Known,
     plan: &Plan,
 ) -> Result<LocationAnswer, Failure> {
     let Command { request, caller, .. } = command;
     let namespace = &caller.namespace;
-    let inputs = command.inputs(known);
+    let inputs = command.inputs(known_objects);
     let mut answer = LocationAnswer {
         datasets: plan.resolved.datasets.iter().map(|dataset| dataset.metadata.name.clone()).collect(),
         storages: locations::storage_references(plan),
@@ -179,18 +179,18 @@ async fn carry_out(
         ..LocationAnswer::default()
     };
     let operation = command.operation.clone().map(|operation| locations::operation(&inputs, plan, operation));
-    // If a continuous or scheduled sync already does the same, that `twin` is reported instead of creating another.
-    let twin = operation.as_ref().and_then(|operation| locations::running_twin(&inputs, plan, operation));
-    let operations = collection(&DataMigrate::INFO, namespace);
-    let object = twin.or(operation.as_ref()).map(DataMigrate::to_value).transpose().map_err(internal)?;
+    // If a continuous or scheduled sync already does the same, that twin is reported instead of creating another.
+    let running_twin = operation.as_ref().and_then(|operation| locations::running_twin(&inputs, plan, operation));
+    let syncs_path = collection(&DataMigrate::INFO, namespace);
+    let sync_object = running_twin.or(operation.as_ref()).map(DataMigrate::to_value).transpose().map_err(internal)?;
 
     // Check every write with a dry run before anything is stored.
-    if object.is_some() && twin.is_none() {
-        api.call(Method::POST, &format!("{operations}?dryRun=All"), object.as_ref()).await?;
+    if sync_object.is_some() && running_twin.is_none() {
+        api.call(Method::POST, &format!("{syncs_path}?dryRun=All"), sync_object.as_ref()).await?;
         // Discard the dry run's warnings. They only say that the sync's dataset and Storages do not exist yet.
         api.take_warnings();
     }
-    Box::pin(apply::check(api, namespace, known, plan)).await.map_err(Failure::of_objects)?;
+    Box::pin(apply::check(api, namespace, known_objects, plan)).await.map_err(Failure::of_objects)?;
     if request.rule.is_some() {
         Box::pin(rule::plan(state, api, namespace, request, &plan.resolved, &mut answer)).await?;
         // Probe the directories for restore points, unless the rule is known to keep none.
@@ -205,13 +205,13 @@ async fn carry_out(
             Box::pin(preview::sync(state, operation, &plan.resolved, &mut answer)).await?;
         }
     } else {
-        Box::pin(apply::store(state, api, known, plan)).await.map_err(Failure::of_objects)?;
-        answer.existed = twin.is_some();
-        answer.sync = match object {
-            Some(object) if twin.is_none() => {
-                Some(api.call(Method::POST, &format!("{operations}?requireReferences=true"), Some(&object)).await?)
+        Box::pin(apply::store(state, api, known_objects, plan)).await.map_err(Failure::of_objects)?;
+        answer.existed = running_twin.is_some();
+        answer.sync = match sync_object {
+            Some(sync_object) if running_twin.is_none() => {
+                Some(api.call(Method::POST, &format!("{syncs_path}?requireReferences=true"), Some(&sync_object)).await?)
             }
-            twin => twin,
+            twin_object => twin_object,
         };
         if request.rule.is_some() {
             Box::pin(rule::apply(api, namespace, request, &plan.resolved, &mut answer)).await?;

@@ -45,39 +45,39 @@ struct Reading {
 /// process ends.
 pub(crate) async fn read(
     State(state): State<RoutesState>,
-    Path(process): Path<(String, String)>,
+    Path(process_name): Path<(String, String)>,
     Query(LogQuery { follow }): Query<LogQuery>,
 ) -> Result<Response, ApiError> {
-    let found = find(&state, &process, Consistency::Linearizable).await?;
-    let (_, name) = &process;
-    let found = found.ok_or_else(|| ApiError::NotFound(Subject::new(&DataProcess::INFO, name)))?;
-    if found.repetition().is_some() {
+    let job = find(&state, &process_name, Consistency::Linearizable).await?;
+    let (_, name) = &process_name;
+    let job = job.ok_or_else(|| ApiError::NotFound(Subject::new(&DataProcess::INFO, name)))?;
+    if job.repetition().is_some() {
         let message = format!("DataProcess \"{name}\" is recurring: name one of its runs");
         return Err(ApiError::BadRequest(message));
     }
-    let cluster = found.operation_status().map(|status| status.executor.clone()).unwrap_or_default();
+    let cluster = job.operation_status().map(|status| status.executor.clone()).unwrap_or_default();
     if cluster.is_empty() {
         let message = format!("DataProcess \"{name}\" has not begun");
         return Err(ApiError::Unavailable { message, retry_after_seconds: 1 });
     }
-    let mut reading = Reading { state, process, cluster, operation: found.metadata.uid, offset: 0, follow };
+    let mut reading = Reading { state, process: process_name, cluster, operation: job.metadata.uid, offset: 0, follow };
     // Read the first chunk before responding, so that a failure gets a proper error status.
-    let first = reading.next().await.map_err(|error| ApiError::Unavailable {
+    let first_chunk = reading.next().await.map_err(|error| ApiError::Unavailable {
         message: format!("the log of \"{}\": {error}", reading.process.1),
         retry_after_seconds: 5,
     })?;
     let headers = [(CONTENT_TYPE, "text/plain; charset=utf-8")];
-    let Some(first) = first else { return Ok((headers, Body::empty()).into_response()) };
+    let Some(first_chunk) = first_chunk else { return Ok((headers, Body::empty()).into_response()) };
     // A later failure cannot change the status, so it ends the stream with a line of text.
-    let rest = futures::stream::unfold(Some(reading), |reading| async move {
+    let remaining_chunks = futures::stream::unfold(Some(reading), |reading| async move {
         let mut reading = reading?;
         match reading.next().await {
             Ok(chunk) => Some((Ok::<_, Infallible>(chunk?), Some(reading))),
             Err(error) => Some((Ok(format!("\nfluvial: the log was interrupted here: {error}\n").into()), None)),
         }
     });
-    let all = futures::StreamExt::chain(futures::stream::iter([Ok(first)]), rest);
-    Ok((headers, Body::from_stream(all)).into_response())
+    let chunks = futures::StreamExt::chain(futures::stream::iter([Ok(first_chunk)]), remaining_chunks);
+    Ok((headers, Body::from_stream(chunks)).into_response())
 }
 
 async fn find(

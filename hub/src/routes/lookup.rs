@@ -41,38 +41,40 @@ pub(crate) fn for_listing(dataset: &Dataset, reference: Option<&str>) -> Result<
     }
 }
 
-/// Resolves one side of a diff. `asked` may name a version of the dataset, or the root of a version of another dataset
-/// in the same namespace that the caller may also compare.
+/// Resolves one side of a diff. `reference` may name a version of the dataset, or the root of a version of another
+/// dataset in the same namespace that the caller may also compare.
 pub(crate) async fn comparable_version(
     objects: &Objects,
     dataset: &Dataset,
-    asked: Option<&str>,
+    reference: Option<&str>,
     caller: &Extensions,
 ) -> Result<Root, ApiError> {
-    let own = resolve(objects, dataset, for_listing(dataset, asked)?.as_deref()).await;
-    let root = asked.unwrap_or_default();
-    // Search the other datasets only if this one lacks the version, and `asked` is a root hash.
-    let (Err(ApiError::NoSuchVersion { .. }), Ok(other)) = (&own, root.parse()) else { return own };
+    let own_version = resolve(objects, dataset, for_listing(dataset, reference)?.as_deref()).await;
+    let root_text = reference.unwrap_or_default();
+    // Search the other datasets only if this one lacks the version, and `reference` is a root hash.
+    let (Err(ApiError::NoSuchVersion { .. }), Ok(foreign_root)) = (&own_version, root_text.parse()) else {
+        return own_version;
+    };
     let namespace = dataset.metadata.namespace.as_str();
     let may_compare = |name: &str| {
-        let on = |subresource| ActionTarget::Resource {
+        let target = |subresource| ActionTarget::Resource {
             group: DATA_GROUP,
             resource: "datasets",
             subresource,
             namespace,
             name,
         };
-        ["diff", "tree"].into_iter().any(|subresource| allowed(caller, Verb::Get, on(subresource), None).is_ok())
+        ["diff", "tree"].into_iter().any(|subresource| allowed(caller, Verb::Get, target(subresource), None).is_ok())
     };
     let prefix = Dataset::INFO.key(namespace, "");
-    let mut found = false;
+    let mut is_in_other_dataset = false;
     visit_all(&*objects.store, &prefix, Consistency::Stale, |page| {
-        let permitted = page.iter().filter(|kv| kv.key.strip_prefix(&prefix).is_some_and(may_compare));
-        let mut statuses = permitted.filter_map(|kv| objects.decode::<Dataset>(kv).ok()?.object.status);
-        found = found || statuses.any(|status| status.has_root(root));
+        let permitted_datasets = page.iter().filter(|kv| kv.key.strip_prefix(&prefix).is_some_and(may_compare));
+        let mut statuses = permitted_datasets.filter_map(|kv| objects.decode::<Dataset>(kv).ok()?.object.status);
+        is_in_other_dataset = is_in_other_dataset || statuses.any(|status| status.has_root(root_text));
     })
     .await?;
-    if found { Ok(other) } else { own }
+    if is_in_other_dataset { Ok(foreign_root) } else { own_version }
 }
 
 /// Parses a path in a dataset. Leading and trailing slashes are ignored, and an empty path is the dataset's top

@@ -51,7 +51,7 @@ fn required_permission<'a>(method: &Method, segments: &[&'a str]) -> Option<(Ver
 
 /// The permission for the dataset endpoints that have no RBAC subresource of their own, and reuse another permission.
 fn dataset_permission<'a>(method: &Method, segments: &[&'a str]) -> Option<(Verb, ActionTarget<'a>)> {
-    let on = |namespace, name, subresource| ActionTarget::Resource {
+    let dataset_target = |namespace, name, subresource| ActionTarget::Resource {
         group: DATA_GROUP,
         resource: "datasets",
         subresource,
@@ -60,21 +60,23 @@ fn dataset_permission<'a>(method: &Method, segments: &[&'a str]) -> Option<(Verb
     };
     match *segments {
         ["apis", DATA_GROUP, _, "namespaces", namespace, "datasets", name, "scan"] => {
-            Some((if method.is_safe() { Verb::Get } else { Verb::Patch }, on(namespace, name, "")))
+            Some((if method.is_safe() { Verb::Get } else { Verb::Patch }, dataset_target(namespace, name, "")))
         }
         // Erasing a path deletes files from copies, so it needs the permission to delete copies.
         ["apis", DATA_GROUP, _, "namespaces", namespace, "datasets", name, "versions"] if !method.is_safe() => {
-            Some((Verb::Delete, on(namespace, name, "copies")))
+            Some((Verb::Delete, dataset_target(namespace, name, "copies")))
         }
         _ if !method.is_safe() => None,
         // The right to get the dataset is enough for `about`, which omits the parts that need further rights.
         ["apis", DATA_GROUP, _, "namespaces", namespace, "datasets", name, "about"] => {
-            Some((Verb::Get, on(namespace, name, "")))
+            Some((Verb::Get, dataset_target(namespace, name, "")))
         }
-        ["apis", FLUVIAL_GROUP, _, "lostsources"] => Some((Verb::List, on("", "", ""))),
-        ["apis", FLUVIAL_GROUP, _, "namespaces", namespace, "lostsources"] => Some((Verb::List, on(namespace, "", ""))),
+        ["apis", FLUVIAL_GROUP, _, "lostsources"] => Some((Verb::List, dataset_target("", "", ""))),
+        ["apis", FLUVIAL_GROUP, _, "namespaces", namespace, "lostsources"] => {
+            Some((Verb::List, dataset_target(namespace, "", "")))
+        }
         ["apis", DATA_GROUP, _, "namespaces", namespace, "datasets", name, "loss"] => {
-            Some((Verb::Get, on(namespace, name, "diff")))
+            Some((Verb::Get, dataset_target(namespace, name, "diff")))
         }
         _ => None,
     }
@@ -82,14 +84,14 @@ fn dataset_permission<'a>(method: &Method, segments: &[&'a str]) -> Option<(Verb
 
 /// The permissions for the endpoints outside namespaces.
 fn fleet_permission<'a>(method: &Method, segments: &[&'a str]) -> Option<(Verb, ActionTarget<'a>)> {
-    let of_fleet = |resource, name| ActionTarget::Resource {
+    let fleet_target = |resource, name| ActionTarget::Resource {
         group: FLUVIAL_GROUP,
         resource,
         subresource: "",
         namespace: "",
         name,
     };
-    let of_hubs = |subresource| ActionTarget::Resource {
+    let hubs_target = |subresource| ActionTarget::Resource {
         group: FLUVIAL_GROUP,
         resource: "hubs",
         subresource,
@@ -97,41 +99,45 @@ fn fleet_permission<'a>(method: &Method, segments: &[&'a str]) -> Option<(Verb, 
         name: "",
     };
     match (method, segments) {
-        (&Method::POST, ["apis", FLUVIAL_GROUP, _, "tokens"]) => Some((Verb::Create, of_fleet("tokens", ""))),
-        (&Method::GET | &Method::HEAD, ["apis", FLUVIAL_GROUP, _, "hubs"]) => Some((Verb::List, of_fleet("hubs", ""))),
+        (&Method::POST, ["apis", FLUVIAL_GROUP, _, "tokens"]) => Some((Verb::Create, fleet_target("tokens", ""))),
+        (&Method::GET | &Method::HEAD, ["apis", FLUVIAL_GROUP, _, "hubs"]) => {
+            Some((Verb::List, fleet_target("hubs", "")))
+        }
         // A snapshot contains the hub's whole state, so the right to create one amounts to full access.
         (
             &Method::POST,
             ["apis", FLUVIAL_GROUP, _, "hubs", "snapshot"] | ["apis", FLUVIAL_GROUP, _, "hubs", "snapshot", "saved"],
-        ) => Some((Verb::Create, of_hubs("snapshot"))),
+        ) => Some((Verb::Create, hubs_target("snapshot"))),
         (&Method::GET | &Method::HEAD, ["apis", FLUVIAL_GROUP, _, "hubs", "recovery"]) => {
-            Some((Verb::Get, of_hubs("recovery")))
+            Some((Verb::Get, hubs_target("recovery")))
         }
-        (&Method::DELETE, ["apis", FLUVIAL_GROUP, _, "hubs", "recovery"]) => Some((Verb::Delete, of_hubs("recovery"))),
+        (&Method::DELETE, ["apis", FLUVIAL_GROUP, _, "hubs", "recovery"]) => {
+            Some((Verb::Delete, hubs_target("recovery")))
+        }
         (&Method::GET | &Method::HEAD, ["apis", FLUVIAL_GROUP, _, "hubs", "keys"]) => {
-            Some((Verb::Get, of_hubs("keys")))
+            Some((Verb::Get, hubs_target("keys")))
         }
-        (&Method::POST, ["apis", FLUVIAL_GROUP, _, "hubs", "keys", _]) => Some((Verb::Update, of_hubs("keys"))),
-        (&Method::DELETE, ["apis", FLUVIAL_GROUP, _, "hubs", id]) => Some((Verb::Delete, of_fleet("hubs", id))),
+        (&Method::POST, ["apis", FLUVIAL_GROUP, _, "hubs", "keys", _]) => Some((Verb::Update, hubs_target("keys"))),
+        (&Method::DELETE, ["apis", FLUVIAL_GROUP, _, "hubs", id]) => Some((Verb::Delete, fleet_target("hubs", id))),
         (&Method::POST | &Method::DELETE, ["apis", FLUVIAL_GROUP, _, "users", name, subresource @ "credentials"]) => {
             let verb = if *method == Method::POST { Verb::Create } else { Verb::Delete };
-            let on =
+            let target =
                 ActionTarget::Resource { group: FLUVIAL_GROUP, resource: "users", subresource, namespace: "", name };
-            Some((verb, on))
+            Some((verb, target))
         }
         // The answer names folders of all namespaces, so only a caller who may delete the grant may read it.
         (&Method::GET | &Method::HEAD, ["apis", FLUVIAL_GROUP, _, "accessgrants", name, "impact"]) => {
-            Some((Verb::Delete, of_fleet("accessgrants", name)))
+            Some((Verb::Delete, fleet_target("accessgrants", name)))
         }
         (&Method::GET | &Method::HEAD, ["apis", FLUVIAL_GROUP, _, "search"]) => Some((Verb::Query, QUERY_RESOURCE)),
         // An OpenLineage event needs the right to query. The route itself checks the right to update each output.
         (&Method::POST, ["api", "v1", "lineage"]) => Some((Verb::Query, QUERY_RESOURCE)),
         (&Method::GET | &Method::HEAD, ["metrics"]) => Some((Verb::Get, ActionTarget::Path("/metrics"))),
         (&Method::GET | &Method::HEAD, ["apis", FLUVIAL_GROUP, _, "clusters", name, "health"]) => {
-            Some((Verb::Get, of_fleet("clusters", name)))
+            Some((Verb::Get, fleet_target("clusters", name)))
         }
         (&Method::POST, ["apis", FLUVIAL_GROUP, _, "storages", name, "adopt" | "check"]) => {
-            Some((Verb::Update, of_fleet("storages", name)))
+            Some((Verb::Update, fleet_target("storages", name)))
         }
         (&Method::POST, ["apis", FLUVIAL_GROUP, _, "storages", name, "export"]) => {
             Some((Verb::Create, export_to(name)))
@@ -143,42 +149,42 @@ fn fleet_permission<'a>(method: &Method, segments: &[&'a str]) -> Option<(Verb, 
 /// The permissions for the endpoints of objects in a namespace.
 fn namespaced_permission<'a>(method: &Method, segments: &[&'a str]) -> Option<(Verb, ActionTarget<'a>)> {
     let ["apis", group, _, "namespaces", namespace, ..] = *segments else { return None };
-    let in_namespace = &segments[5..];
-    let on =
+    let path_in_namespace = &segments[5..];
+    let target =
         |group, resource, subresource, name| ActionTarget::Resource { group, resource, subresource, namespace, name };
     let get_or_update = if method.is_safe() { Verb::Get } else { Verb::Update };
-    match (method, group, in_namespace) {
+    match (method, group, path_in_namespace) {
         (&Method::GET | &Method::HEAD, DATA_GROUP, &["datasets", name, subresource @ ("tree" | "diff" | "file")]) => {
-            Some((Verb::Get, on(DATA_GROUP, "datasets", subresource, name)))
+            Some((Verb::Get, target(DATA_GROUP, "datasets", subresource, name)))
         }
         (&Method::GET | &Method::HEAD, DATA_GROUP, &["dataprocesses", name, "log"]) => {
-            Some((Verb::Get, on(DATA_GROUP, "dataprocesses", "log", name)))
+            Some((Verb::Get, target(DATA_GROUP, "dataprocesses", "log", name)))
         }
         (&Method::DELETE | &Method::POST, DATA_GROUP, &["datasets", name, "copies"]) => {
-            Some((Verb::Delete, on(DATA_GROUP, "datasets", "copies", name)))
+            Some((Verb::Delete, target(DATA_GROUP, "datasets", "copies", name)))
         }
         (_, DATA_GROUP, &["datasets", name, "versions" | "lineage" | "tags" | "rollback"]) => {
-            Some((get_or_update, on(DATA_GROUP, "datasets", "", name)))
+            Some((get_or_update, target(DATA_GROUP, "datasets", "", name)))
         }
         (_, DATA_GROUP, &["datasets", name, "source", _]) => {
-            Some((get_or_update, on(DATA_GROUP, "datasets", "source", name)))
+            Some((get_or_update, target(DATA_GROUP, "datasets", "source", name)))
         }
         // A report names files, so it needs the permission to list them. An operation's report may be about any dataset
         // in its namespace, so it needs that permission for all of them.
         (&Method::GET | &Method::HEAD, DATA_GROUP | FLUVIAL_GROUP, &[resource, name, "report"]) => {
             let dataset = if resource == "datasets" { name } else { "" };
-            Some((Verb::Get, on(DATA_GROUP, "datasets", "tree", dataset)))
+            Some((Verb::Get, target(DATA_GROUP, "datasets", "tree", dataset)))
         }
         // Clients call `clusters` and `access` in order to read files, so both need the permission to download.
         (&Method::GET | &Method::HEAD, DATA_GROUP, &["datasets", name, "clusters"])
         | (&Method::POST, DATA_GROUP, &["datasets", name, "access"]) => {
-            Some((Verb::Get, on(DATA_GROUP, "datasets", "file", name)))
+            Some((Verb::Get, target(DATA_GROUP, "datasets", "file", name)))
         }
         // `locations` names datasets in its answer, so it needs the right to list them. Each object that it writes is
         // authorized separately.
-        (&Method::POST, FLUVIAL_GROUP, &["locations"]) => Some((Verb::List, on(DATA_GROUP, "datasets", "", ""))),
+        (&Method::POST, FLUVIAL_GROUP, &["locations"]) => Some((Verb::List, target(DATA_GROUP, "datasets", "", ""))),
         (&Method::POST, FLUVIAL_GROUP, &["copyrules", _, "plan"]) => {
-            Some((Verb::Create, on(FLUVIAL_GROUP, "copyrules", "", "")))
+            Some((Verb::Create, target(FLUVIAL_GROUP, "copyrules", "", "")))
         }
         _ => None,
     }

@@ -79,8 +79,9 @@ pub(crate) async fn put(
 ) -> Result<(), ApiError> {
     let remote = Remote::new(state, cluster, None, endpoint, path.clone()).await?;
     let mut upload = Upload::at(None, 0, NewFile { size: Some(data.len() as u64), mode: None, exclusive });
-    let last = remote.send_all_but_last(&mut upload, &mut Body::from(data).into_data_stream()).await?;
-    remote.call(upload.next(&last, true), last).await.map(drop)
+    let last_chunk = remote.send_all_but_last(&mut upload, &mut Body::from(data).into_data_stream()).await?;
+    let commit = true;
+    remote.call(upload.next(&last_chunk, commit), last_chunk).await.map(drop)
 }
 
 impl Remote {
@@ -163,11 +164,11 @@ impl Remote {
         frames: &mut BodyDataStream,
     ) -> Result<Bytes, ApiError> {
         let mut chunk = Vec::new();
-        let mut sent = FuturesOrdered::new();
+        let mut calls_in_flight = FuturesOrdered::new();
         loop {
             // Wait for more of the body, and meanwhile fail as soon as the agent refuses a chunk in flight.
             let frame = tokio::select! {
-                Some(answer) = sent.next() => match answer {
+                Some(answer) = calls_in_flight.next() => match answer {
                     Ok(_) => continue,
                     Err(error) => return Err(error),
                 },
@@ -179,18 +180,18 @@ impl Remote {
                 // Send a full chunk only once more data follows, so that the last one is always kept back.
                 if chunk.len() == CHUNK_BYTES {
                     // Wait for the call that begins the upload, so that no later chunk overtakes it.
-                    let window = if upload.new.is_some() { 1 } else { CHUNKS_IN_FLIGHT };
-                    sent.push_back(self.call(upload.next(&chunk, false), std::mem::take(&mut chunk).into()));
-                    if sent.len() >= window {
-                        sent.try_next().await?;
+                    let max_in_flight = if upload.new.is_some() { 1 } else { CHUNKS_IN_FLIGHT };
+                    calls_in_flight.push_back(self.call(upload.next(&chunk, false), std::mem::take(&mut chunk).into()));
+                    if calls_in_flight.len() >= max_in_flight {
+                        calls_in_flight.try_next().await?;
                     }
                 }
-                let taken = frame.split_to(frame.len().min(CHUNK_BYTES - chunk.len()));
-                chunk.extend_from_slice(&taken);
+                let piece = frame.split_to(frame.len().min(CHUNK_BYTES - chunk.len()));
+                chunk.extend_from_slice(&piece);
             }
         }
         // Wait until the agent has acknowledged all chunks in flight.
-        while sent.try_next().await?.is_some() {}
+        while calls_in_flight.try_next().await?.is_some() {}
         Ok(chunk.into())
     }
 

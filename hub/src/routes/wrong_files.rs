@@ -47,15 +47,17 @@ impl WrongFiles {
         let mut failures = self.all();
         failures.retain(|(_, _, time)| time.elapsed() < AVOIDANCE_TIME);
         let has_failed = |source: &&Source| {
-            failures.iter().any(|(failed_digest, wrong, _)| *failed_digest == digest && wrong == *source)
+            failures
+                .iter()
+                .any(|(failed_digest, failed_source, _)| *failed_digest == digest && failed_source == *source)
         };
-        let others: Vec<Source> = sources.iter().filter(|source| !has_failed(source)).cloned().collect();
-        if !others.is_empty() {
-            return others;
+        let good_sources: Vec<Source> = sources.iter().filter(|source| !has_failed(source)).cloned().collect();
+        if !good_sources.is_empty() {
+            return good_sources;
         }
-        let is_recent =
+        let has_failed_recently =
             failures.iter().any(|(failed_digest, _, time)| *failed_digest == digest && time.elapsed() < REFUSAL_TIME);
         failures.retain(|(failed_digest, ..)| *failed_digest != digest);
-        if is_recent { Vec::new() } else { sources.to_vec() }
+        if has_failed_recently { Vec::new() } else { sources.to_vec() }
     }
 }

@@ -18,15 +18,15 @@ const EVENTS: u64 = 32;
 /// Logs each change of the leader, and writes an Event when this hub is elected. Runs until the store shuts down.
 pub(super) async fn report(store: HubStore, objects: Objects, clock: SharedClock) {
     let mut leadership = store.leadership();
-    let mut last_elected = None;
+    let mut last_election = None;
     loop {
         let (leader, term, is_self) = {
-            let now = leadership.borrow_and_update();
-            (now.leader, now.term, now.is_self)
+            let current = leadership.borrow_and_update();
+            (current.leader, current.term, current.is_self)
         };
-        let elected = leader.map(|leader| (leader, term));
+        let election = leader.map(|leader| (leader, term));
         // A fleet of one hub elects that hub at every start, which is not worth reporting.
-        if elected != last_elected && store.members().len() > 1 {
+        if election != last_election && store.members().len() > 1 {
             match leader {
                 Some(leader) => tracing::info!(leader, term, "a leader was elected"),
                 None => tracing::info!(term, "no leader is known: writes wait for an election"),
@@ -44,7 +44,7 @@ pub(super) async fn report(store: HubStore, objects: Objects, clock: SharedClock
                 }
             }
         }
-        last_elected = elected;
+        last_election = election;
         if leadership.changed().await.is_err() {
             return;
         }

@@ -66,8 +66,8 @@ pub fn join(options: JoinOptions) -> BoxFuture<'static, Result<HubRecord, RunErr
             hub_address: advertise.clone(),
             ..v1::JoinRequest::default()
         };
-        let pinned = tls::pinned_client_config(token.pin(), &[tls::ALPN_H2]).map_err(RunError::Tls)?;
-        let response = ask(hub, Arc::new(pinned), request).await?;
+        let pinned_tls = tls::pinned_client_config(token.pin(), &[tls::ALPN_H2]).map_err(RunError::Tls)?;
+        let response = ask(hub, Arc::new(pinned_tls), request).await?;
 
         // Check the reply, and write the data directory.
         let (mut record, authority, data_key) = check_reply(&token, &key, &response, options.listen, advertise)?;
@@ -125,22 +125,22 @@ fn check_reply(
     listen: SocketAddr,
     advertise: String,
 ) -> Result<(HubRecord, Authority, Zeroizing<[u8; KEY_BYTES]>), RunError> {
-    let wrong = |what: &str| RunError::Reply(what.to_owned());
-    let grant = response.hub.as_ref().ok_or_else(|| wrong("it contains no hub grant"))?;
-    let roots = bundle::parse_roots(&response.ca).map_err(|_| wrong("its authority cannot be read"))?;
+    let bad_reply = |problem: &str| RunError::Reply(problem.to_owned());
+    let grant = response.hub.as_ref().ok_or_else(|| bad_reply("it contains no hub grant"))?;
+    let roots = bundle::parse_roots(&response.ca).map_err(|_| bad_reply("its authority cannot be read"))?;
     if token.pin().find_in(&roots).is_none() {
-        return Err(wrong("its authority does not match the one pinned in the token"));
+        return Err(bad_reply("its authority does not match the one pinned in the token"));
     }
     let authority = Authority::from_pem(&response.ca, &grant.ca_key.clone().into())
-        .map_err(|_| wrong("its authority certificate and key do not match"))?;
-    let own = Bundle::new(&response.certificate, key, &response.ca)
+        .map_err(|_| bad_reply("its authority certificate and key do not match"))?;
+    let own_certificate = Bundle::new(&response.certificate, key, &response.ca)
         .ok()
         .and_then(|bundle| bundle.verified(authority.trust_domain()).ok());
-    if own.map(|verified| verified.identity) != Some(Identity::Hub { id: grant.node_id }) {
-        return Err(wrong("its certificate is not for this hub"));
+    if own_certificate.map(|verified| verified.identity) != Some(Identity::Hub { id: grant.node_id }) {
+        return Err(bad_reply("its certificate is not for this hub"));
     }
     let data_key =
-        <[u8; KEY_BYTES]>::try_from(&grant.data_key[..]).map_err(|_| wrong("its data key has the wrong length"))?;
+        <[u8; KEY_BYTES]>::try_from(&grant.data_key[..]).map_err(|_| bad_reply("its data key has the wrong length"))?;
     let record = HubRecord {
         node_id: grant.node_id,
         cluster_id: grant.cluster_id.clone(),

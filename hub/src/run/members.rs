@@ -70,7 +70,7 @@ pub(super) async fn keep(own: u64, store: HubStore, objects: Objects, dialler: D
 /// One round of bringing the store's membership in line with the admitted hubs: adds new hubs, removes departing ones,
 /// and cancels overdue removals. Returns the first error.
 async fn reconcile_once(
-    own: u64,
+    own_id: u64,
     store: &HubStore,
     objects: &Objects,
     dialler: &Dialler,
@@ -79,30 +79,30 @@ async fn reconcile_once(
     if store.settle_members().await.map_err(MemberError::Settle)? {
         tracing::info!("completed a membership change that a previous leader left incomplete");
     }
-    let members: HashMap<_, _> = store.members().into_iter().map(|member| (member.id, member.role)).collect();
+    let role_by_id: HashMap<_, _> = store.members().into_iter().map(|member| (member.id, member.role)).collect();
     let hubs = admitted_hubs(objects, Consistency::Stale).await?;
     let mut first_error = None;
     let mut is_leaving_itself = false;
     for hub in hubs {
-        let keeps_quorum = hub.leaving && quorum_remains(own, hub.id, store, dialler).await;
+        let keeps_quorum = hub.leaving && quorum_remains(own_id, hub.id, store, dialler).await;
         // Earlier versions stored no deadline; treat such a removal as expired.
         let is_overdue = hub.removal_deadline.is_none_or(|deadline| deadline <= clock.now());
         // Decide by whether the hub is leaving, and by its current role, which is `None` if it is not a member.
-        let change = match (hub.leaving, members.get(&hub.id)) {
+        let outcome = match (hub.leaving, role_by_id.get(&hub.id)) {
             (false, Some(Role::Voter)) => Ok(()),
             (false, _) if store.registers_itself() => Ok(()),
             (false, _) => add(store, dialler, &hub).await,
             (true, Some(_)) if is_overdue => cancel_removal(objects, clock, &hub).await,
             (true, Some(_)) if !keeps_quorum => Ok(()),
             // A leader does not remove itself. It hands over below, and its successor removes it.
-            (true, _) if hub.id == own => {
+            (true, _) if hub.id == own_id => {
                 is_leaving_itself = true;
                 Ok(())
             }
-            (true, member) => remove(store, objects, clock, &hub, member.is_some()).await,
+            (true, role) => remove(store, objects, clock, &hub, role.is_some()).await,
         };
         // One unreachable hub must not block the others.
-        if let Err(error) = change {
+        if let Err(error) = outcome {
             first_error.get_or_insert(error);
         }
     }
@@ -114,23 +114,23 @@ async fn reconcile_once(
     first_error.map_or(Ok(()), Err)
 }
 
-/// Whether a majority of the voters other than `leaving` answers. Without that majority, the membership change would
-/// stop halfway and block all writes until the missing hubs came back.
-async fn quorum_remains(own: u64, leaving: u64, store: &HubStore, dialler: &Dialler) -> bool {
+/// Whether a majority of the voters other than `leaving_id` answers. Without that majority, the membership change
+/// would stop halfway and block all writes until the missing hubs came back.
+async fn quorum_remains(own_id: u64, leaving_id: u64, store: &HubStore, dialler: &Dialler) -> bool {
     // With etcd, the hubs form no quorum of their own.
     if store.registers_itself() {
         return true;
     }
-    let voters = store.members().into_iter().filter(|member| member.role == Role::Voter && member.id != leaving);
+    let voters = store.members().into_iter().filter(|member| member.role == Role::Voter && member.id != leaving_id);
     let mut probes = FuturesUnordered::new();
     for voter in voters {
-        probes.push(async move { voter.id == own || dialler.probe(voter.id, &voter.address).await.is_ok() });
+        probes.push(async move { voter.id == own_id || dialler.probe(voter.id, &voter.address).await.is_ok() });
     }
     // Stop as soon as a majority has answered, without waiting for the others.
-    let mut missing = probes.len() / 2 + 1;
-    while missing > 0 {
+    let mut answers_needed = probes.len() / 2 + 1;
+    while answers_needed > 0 {
         let Some(answered) = probes.next().await else { return false };
-        missing -= usize::from(answered);
+        answers_needed -= usize::from(answered);
     }
     true
 }
@@ -178,15 +178,15 @@ async fn remove(
     if is_member || store.registers_itself() {
         store.remove_member(id).await.map_err(|source| MemberError::Change { id, source })?;
     }
-    let Some(stored) = objects.store.get(&hub_key(id), Consistency::Linearizable).await? else { return Ok(()) };
-    let mut txn = Txn::delete(hub_key(id), stored.mod_revision);
+    let Some(hub_record) = objects.store.get(&hub_key(id), Consistency::Linearizable).await? else { return Ok(()) };
+    let mut txn = Txn::delete(hub_key(id), hub_record.mod_revision);
     let key = revocation_key(&Identity::Hub { id });
     txn.ops.push(Op::Put { key, value: Revocation { before: clock.now() }.to_bytes() });
     for (verb, resource, name) in
         [("delete", "hubs", id.to_string()), ("revoke", "certificates", Identity::Hub { id }.path())]
     {
-        let act = AuditAction::of_fleet(verb, resource, &name);
-        txn.audit.push(Origin::system("members").entry(&act, 200, clock.now()));
+        let action = AuditAction::of_fleet(verb, resource, &name);
+        txn.audit.push(Origin::system("members").entry(&action, 200, clock.now()));
     }
     // A conflict is retried in the next round.
     objects.store.txn(txn).await?;

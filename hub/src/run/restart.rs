@@ -33,24 +33,24 @@ const STABLE_UPTIME: Duration = Duration::from_secs(300);
 /// Timeout for a graceful shutdown after a fatal failure.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Runs the hub of `config` until `stop` completes, and restarts it after its disk was full or stalled. `started` is
-/// called after each start.
+/// Runs the hub of `make_config` until `stop` completes, and restarts it after its disk was full or stalled.
+/// `on_started` is called after each start.
 ///
 /// # Errors
 /// If the hub cannot start or fails fatally.
 pub async fn run(
-    config: impl Fn() -> HubConfig,
+    make_config: impl Fn() -> HubConfig,
     stop: impl Future<Output = ()>,
-    started: impl Fn(&RunningHub),
+    on_started: impl Fn(&RunningHub),
 ) -> Result<(), RunError> {
     let mut stop = pin!(stop);
-    let data_dir = config().data_dir;
+    let data_dir = make_config().data_dir;
     let mut backoff = Backoff::new(PAUSES.0, PAUSES.1);
-    let mut hub = Hub::start(config()).await?;
+    let mut hub = Hub::start(make_config()).await?;
     loop {
         // Serve until the hub is stopped or fails.
-        started(&hub);
-        let start = Instant::now();
+        on_started(&hub);
+        let started_at = Instant::now();
         let failure = tokio::select! {
             () = &mut stop => {
                 hub.shutdown().await;
@@ -58,7 +58,7 @@ pub async fn run(
             }
             failure = hub.failed() => failure,
         };
-        if start.elapsed() > STABLE_UPTIME {
+        if started_at.elapsed() > STABLE_UPTIME {
             backoff.reset();
         }
         // Send the agents to other hubs immediately. The server stays up, so that `/readyz` can report the failure.
@@ -80,7 +80,7 @@ pub async fn run(
         tracing::info!(after = failure.reason, "the hub is restarting");
         // Keep trying to start while the disk is full again. Any other error is fatal.
         hub = loop {
-            match Hub::start(config()).await {
+            match Hub::start(make_config()).await {
                 Ok(hub) => break hub,
                 Err(error) if kind_of(&error) == FailureKind::DiskFull => {
                     let pause = backoff.next_delay();

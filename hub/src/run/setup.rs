@@ -100,22 +100,22 @@ pub(super) async fn bootstrap_store(objects: Objects, record: HubRecord, clock: 
 /// One attempt to write the store's initial contents: grants, the first hub's record, roles, the default namespace and
 /// the epoch.
 async fn try_fill(objects: &Objects, record: &HubRecord, clock: &SharedClock) -> Result<(), BootstrapError> {
-    let own = AdmittedHub {
+    let first_hub = AdmittedHub {
         id: record.node_id,
         address: record.advertise.clone(),
         token: String::new(),
         leaving: false,
         removal_deadline: None,
     };
-    let own = serde_json::to_vec(&own).map_err(BootstrapError::Encode)?;
+    let first_hub_json = serde_json::to_vec(&first_hub).map_err(BootstrapError::Encode)?;
     // Seed the grants before another hub can join, because that hub would create the AccessGrant `open`.
     grants::seed(objects, &**clock, record.separate_teams).await.map_err(BootstrapError::Defaults)?;
     // Register the first hub early, because other hubs can join as soon as the API serves. The record and the id
     // counter are created in one transaction: if the counter exists, the first hub was already registered and may have
     // left since.
-    let mut first = Txn::create(NEXT_HUB_KEY, (FIRST_HUB + 1).to_string().into_bytes());
-    first.ops.extend(Txn::create(hub_key(record.node_id), own).ops);
-    objects.store.txn(first).await.map_err(BootstrapError::Store)?;
+    let mut registration = Txn::create(NEXT_HUB_KEY, (FIRST_HUB + 1).to_string().into_bytes());
+    registration.ops.extend(Txn::create(hub_key(record.node_id), first_hub_json).ops);
+    objects.store.txn(registration).await.map_err(BootstrapError::Store)?;
     ensure_roles(objects, &**clock).await.map_err(BootstrapError::Defaults)?;
     // Create the default namespace after the roles, because clients take it as the sign that the fleet is usable.
     ensure_defaults(objects, &**clock).await.map_err(BootstrapError::Defaults)?;

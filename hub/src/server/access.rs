@@ -141,16 +141,18 @@ pub enum Denial {
 /// # Errors
 /// If the request is denied.
 pub fn decide(path: &str, headers: &HeaderMap, identity: Option<&Identity>) -> Result<Family, Denial> {
-    let (family, allowed) = if is_grpc(path, headers) {
+    let (family, is_allowed) = if is_grpc(path, headers) {
         let rule = RULES.iter().find(|(method, _)| *method == path).map(|(_, rule)| *rule);
         (Family::Grpc, rule.is_some_and(|rule| rule.allows(identity, headers)))
     } else {
         // Probes and the web page's files are public, and a webhook checks its own token.
-        let open = PROBES.contains(&path) || is_hook(path) || is_page(path);
-        (Family::Rest, open || matches!(identity, Some(Identity::User { .. })))
+        let is_public = PROBES.contains(&path) || is_hook(path) || is_page(path);
+        (Family::Rest, is_public || matches!(identity, Some(Identity::User { .. })))
     };
+    if is_allowed {
+        return Ok(family);
+    }
     match identity {
-        _ if allowed => Ok(family),
         None => Err(Denial::NoCertificate { family, target: printable(path) }),
         Some(identity) => Err(Denial::Forbidden { family, identity: identity.path(), target: printable(path) }),
     }

@@ -68,7 +68,7 @@ impl listen::RequestHandler for RequestHandler {
         let handler = self.clone();
         let peer = peer.clone();
         Box::pin(async move {
-            let started = tokio::time::Instant::now();
+            let started_at = tokio::time::Instant::now();
             let is_grpc = is_grpc(request.uri().path(), request.headers());
             let method = request.method().clone();
             let uri = request.uri().clone();
@@ -77,26 +77,27 @@ impl listen::RequestHandler for RequestHandler {
                 Ok((router, request)) => {
                     // The router consumes the request, so first take from it what the response's headers and budget
                     // need.
-                    let hubs = handler.hubs_asked_for(&request);
+                    let hubs_header = handler.hubs_asked_for(&request);
                     let warning = request.extensions().get::<Bearer>().and_then(|bearer| bearer.warning);
                     let user = request.extensions().get::<Caller>().and_then(Caller::user_info);
-                    let memory = user.map(|who| handler.services.memory.account(who.user));
+                    let memory_account = user.map(|user_info| handler.services.memory.account(user_info.user));
                     let Ok(mut response) = router.oneshot(request.map(Body::new)).await;
                     // Count the response towards the user's memory budget.
-                    if let Some(memory) = memory {
-                        response = within_budget(response, &memory, method.is_safe() || uri.path() == QUERY_PATH);
+                    if let Some(memory_account) = memory_account {
+                        let only_reads = method.is_safe() || uri.path() == QUERY_PATH;
+                        response = within_budget(response, &memory_account, only_reads);
                     }
                     if let Some(Ok(warning)) = warning.map(|text| format!("299 - \"{text}\"").parse()) {
                         response.headers_mut().append(header::WARNING, warning);
                     }
-                    if let Some(hubs) = hubs {
-                        response.headers_mut().insert(HUBS_HEADER, hubs);
+                    if let Some(hubs_header) = hubs_header {
+                        response.headers_mut().insert(HUBS_HEADER, hubs_header);
                     }
                     response
                 }
                 Err(refusal) => *refusal,
             };
-            handler.services.requests.record(is_grpc, &response, started.elapsed());
+            handler.services.requests.record(is_grpc, &response, started_at.elapsed());
             if Call::may_need_audit(is_grpc, &uri, &response)
                 && let Some(entry) =
                     Call::new(origin, is_grpc, &method, &uri).audit_entry(&response, handler.clock.now())
@@ -137,12 +138,14 @@ impl RequestHandler {
     ) -> Result<(axum::Router, Request<Incoming>), Box<Response<Body>>> {
         // Identify the caller by certificate or else by token, and apply the access rules and the deny list.
         let peer = &self.check_expiry(peer, origin, &request)?;
-        let verified = peer.verified.as_deref();
-        let bearer = if verified.is_none() { self.bearer(&request).await? } else { None };
-        let identity = verified.map(|v| &v.identity).or(bearer.as_ref().map(|(_, identity)| identity));
+        let verified_certificate = peer.verified.as_deref();
+        let bearer = if verified_certificate.is_none() { self.bearer(&request).await? } else { None };
+        let identity = verified_certificate
+            .map(|certificate| &certificate.identity)
+            .or(bearer.as_ref().map(|(_, identity)| identity));
         origin.is(identity);
         let family = decide(request.uri().path(), request.headers(), identity).map_err(|denial| denied(&denial))?;
-        if let Some(Err(error)) = verified.map(|v| self.authenticator.denied.check(v)) {
+        if let Some(Err(error)) = verified_certificate.map(|certificate| self.authenticator.denied.check(certificate)) {
             return Err(refusal(family, StatusCode::FORBIDDEN, &error.to_string()).into());
         }
         // Until the deny list and the rights have been loaded once, only probes and Raft traffic are served.

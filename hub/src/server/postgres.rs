@@ -102,15 +102,15 @@ impl User for TokenUser {
     async fn query(&self, query: Query) -> Result<ResultSet> {
         let Backend { api, rights, .. } = &self.backend;
         // A linearizable read makes sure that this hub has applied every acknowledged write before the query runs.
-        let fresh = api.objects.store.get("/registry", Consistency::Linearizable).await;
-        fresh.map_err(|error| SqlError::new(state::CANNOT_CONNECT_NOW, chain(&error)))?;
+        let barrier_read = api.objects.store.get("/registry", Consistency::Linearizable).await;
+        barrier_read.map_err(|error| SqlError::new(state::CANNOT_CONNECT_NOW, chain(&error)))?;
         let translation = query.translation.clone();
         let cancelled = query.cancelled.clone();
         let filter = RowFilter::of(rights, &self.caller);
         let catalog = api.catalog.for_user(self.memory());
-        let read =
+        let execution =
             catalog.read_translated(translation, &filter, cancelled, move |statement| Ok(query.collect(statement)?));
-        let mut result = read.await.map_err(sql_error)??;
+        let mut result = execution.await.map_err(sql_error)??;
         let rights = rights.clone();
         let caller = self.caller.clone();
         // Lets the server check later that the caller may still see all rows of this result.

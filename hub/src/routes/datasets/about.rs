@@ -61,27 +61,28 @@ pub(crate) async fn show(
         namespace,
         name,
     };
-    let may_read =
-        ["tree", "file"].into_iter().all(|part| allowed(&extensions, Verb::Get, target(&name, part), None).is_ok());
+    let may_read_files = ["tree", "file"]
+        .into_iter()
+        .all(|subresource| allowed(&extensions, Verb::Get, target(&name, subresource), None).is_ok());
 
     // Wait until an agent has read the version's tables, unless the caller may not see them anyway.
     let deadline = Instant::now() + Duration::from_secs(query.wait.min(MAX_WAIT_SECONDS));
     let dataset = loop {
         let dataset = Box::new(dataset(&state.objects, namespace, &name).await?);
         let (availability, _) = availability(&dataset, version(&dataset, query.version.as_deref())?);
-        if availability != Availability::Pending || !may_read || Instant::now() >= deadline {
+        if availability != Availability::Pending || !may_read_files || Instant::now() >= deadline {
             break dataset;
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     };
 
     // Begin with what every caller may see, and then add the parts that need further rights.
-    let shown = version(&dataset, query.version.as_deref())?;
+    let shown_version = version(&dataset, query.version.as_deref())?;
     let mut about = Box::new(About {
         owner: dataset.metadata.owner().map(str::to_owned),
         description: dataset.metadata.annotations.get(DESCRIPTION).cloned(),
-        version: shown.map(|version| version.number),
-        changed_time: shown.map(Version::changed_time),
+        version: shown_version.map(|version| version.number),
+        changed_time: shown_version.map(Version::changed_time),
         contents_state: Availability::Forbidden,
         contents_message: "only those who may read the files see the tables and the README".to_owned(),
         ..About::default()
@@ -90,8 +91,8 @@ pub(crate) async fn show(
     if allowed(&extensions, Verb::List, target("", ""), None).is_ok() {
         about.readers = Some(readers(&extensions, namespace, target(&name, "file")));
     }
-    if may_read {
-        Box::pin(add_contents(&state, &dataset, shown, &query, &mut about)).await?;
+    if may_read_files {
+        Box::pin(add_contents(&state, &dataset, shown_version, &query, &mut about)).await?;
     }
     // The Python example names a version only if the request did.
     let pinned_version = query.version.as_ref().and(about.version);
@@ -126,18 +127,18 @@ async fn read(state: &RoutesState, version: &Version) -> Result<Option<Result<Co
 async fn add_contents(
     state: &RoutesState,
     dataset: &Dataset,
-    shown: Option<&Version>,
+    shown_version: Option<&Version>,
     query: &AboutQuery,
     about: &mut About,
 ) -> Result<(), ApiError> {
-    (about.contents_state, about.contents_message) = availability(dataset, shown);
+    (about.contents_state, about.contents_message) = availability(dataset, shown_version);
     let Some(status) = &dataset.status else { return Ok(()) };
     // Without a requested version, use the newest version whose tables have been read.
-    let described = if query.version.is_some() { shown } else { status.described_version() };
-    if let Some(described) = described {
-        match read(state, described).await? {
+    let described_version = if query.version.is_some() { shown_version } else { status.described_version() };
+    if let Some(described_version) = described_version {
+        match read(state, described_version).await? {
             Some(Ok(contents)) => {
-                about.contents_version = Some(described.number);
+                about.contents_version = Some(described_version.number);
                 about.contents = Some(contents);
             }
             Some(Err(why)) => {
@@ -150,9 +151,11 @@ async fn add_contents(
 
     // Read the tables as of `since`. If the dataset did not exist yet, compare with no tables.
     let Some(since) = query.since.as_deref() else { return Ok(()) };
-    let old = if status.is_newer_than(since, Timestamp::now()) { None } else { version(dataset, Some(since))? };
-    let old_contents = match old {
-        Some(old) => read(state, old).await?.unwrap_or_else(|| Err(availability(dataset, Some(old)).1)),
+    let old_version = if status.is_newer_than(since, Timestamp::now()) { None } else { version(dataset, Some(since))? };
+    let old_contents = match old_version {
+        Some(old_version) => {
+            read(state, old_version).await?.unwrap_or_else(|| Err(availability(dataset, Some(old_version)).1))
+        }
         None => Ok(Contents::default()),
     };
 

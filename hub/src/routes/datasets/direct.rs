@@ -61,23 +61,25 @@ pub(crate) async fn create(
     let permit = Permit::of(&state.objects, &dataset).await?;
     let mut agents =
         candidates(&state.objects, &dataset, &permit, root, Client { cluster: &cluster, machine: &machine }).await?;
-    let mut seen = BTreeSet::new();
-    agents.retain(|agent| (cluster.is_empty() || agent.cluster == cluster) && seen.insert(agent.cluster.clone()));
+    let mut seen_clusters = BTreeSet::new();
+    agents.retain(|agent| {
+        (cluster.is_empty() || agent.cluster == cluster) && seen_clusters.insert(agent.cluster.clone())
+    });
     agents.truncate(MAX_AGENTS);
     let endpoints = endpoints(&state, &agents, &cluster).await;
 
     // Create a key for each agent that answered, and record all keys in one audit entry.
     let now = state.issuer.clock.now();
-    let mut expires = now + Duration::from_secs(ttl);
+    let mut expires_at = now + Duration::from_secs(ttl);
     let action = AuditAction::of_fleet("create", "accesskeys", &format!("{namespace}/{name}"));
-    let mut entry = Origin::of(&extensions).entry(&action, 200, now);
+    let mut audit_entry = Origin::of(&extensions).entry(&action, 200, now);
     let mut items = Vec::new();
     for (agent, endpoint) in agents.iter().zip(endpoints) {
         let Some(endpoint) = endpoint else { continue };
         // Each agent learns the secret of its key, so no two agents may share a key.
-        let key = AccessKey::new(&extensions, now, expires)?;
-        expires = key.expires;
-        entry.add(&format!("cluster/{}", agent.cluster));
+        let key = AccessKey::new(&extensions, now, expires_at)?;
+        expires_at = key.expires;
+        audit_entry.add(&format!("cluster/{}", agent.cluster));
         items.push(json!({
             "cluster": agent.cluster,
             "url": endpoint.url,
@@ -88,14 +90,14 @@ pub(crate) async fn create(
         }));
     }
     if !items.is_empty() {
-        state.objects.store.txn(Txn { audit: vec![entry], ..Txn::default() }).await?;
+        state.objects.store.txn(Txn { audit: vec![audit_entry], ..Txn::default() }).await?;
     }
     Ok(Json(json!({
         "root": root,
         "bucket": namespace,
         "prefix": reference.map_or_else(|| format!("{name}/"), |reference| format!("{name}@{reference}/")),
         "region": "us-east-1",
-        "expiresAt": expires,
+        "expiresAt": expires_at,
         "items": items,
     })))
 }

@@ -41,34 +41,34 @@ pub(crate) async fn erase(
         return Err(ApiError::BadRequest("`path` must name the file or directory to erase".to_owned()));
     }
     let read_dataset = async || {
-        let found = state.objects.get::<Dataset>(&namespace, &name, Consistency::Linearizable).await?;
-        found.ok_or_else(|| ApiError::NotFound(subject(&name)))
+        let stored_dataset = state.objects.get::<Dataset>(&namespace, &name, Consistency::Linearizable).await?;
+        stored_dataset.ok_or_else(|| ApiError::NotFound(subject(&name)))
     };
 
     // Rewrite each manifest that contains the path, and store its new blocks.
     let roots = erasure::roots(&read_dataset().await?.object.status.unwrap_or_default());
-    let mut rewritten = BTreeMap::new();
+    let mut rewritten_manifests = BTreeMap::new();
     for root in &roots {
-        let Some((built, blocks)) = rewrite(&state, *root, &path).await? else { continue };
+        let Some((new_manifest, blocks)) = rewrite(&state, *root, &path).await? else { continue };
         if !is_dry_run {
-            let stored = state.blocks.put(blocks, namespace.clone()).await;
-            stored.map_err(|error| ApiError::NotNow { message: chain(&error) })?;
+            let put_result = state.blocks.put(blocks, namespace.clone()).await;
+            put_result.map_err(|error| ApiError::NotNow { message: chain(&error) })?;
         }
-        rewritten.insert(root.to_string(), built);
+        rewritten_manifests.insert(root.to_string(), new_manifest);
     }
 
     // Read the dataset again, because its caches and scans may have changed it meanwhile. A manifest that was added
     // since has not been rewritten, so the caller must then retry.
     let Stored { object: mut dataset, revision } = read_dataset().await?;
-    let retry = |message: String| ApiError::Unavailable { message, retry_after_seconds: 1 };
-    let modified = || retry(format!("dataset {name} was modified concurrently: try again"));
+    let retry_error = |message: String| ApiError::Unavailable { message, retry_after_seconds: 1 };
+    let concurrent_change_error = || retry_error(format!("dataset {name} was modified concurrently: try again"));
     let status = dataset.status.get_or_insert_default();
     if erasure::roots(status).iter().any(|root| !roots.contains(root)) {
-        return Err(modified());
+        return Err(concurrent_change_error());
     }
-    let erased = erasure::erase(status, &path, &rewritten).map_err(|refusal| {
+    let outcome = erasure::erase(status, &path, &rewritten_manifests).map_err(|refusal| {
         let message = format!("{:?} is not erased from dataset \"{name}\": {refusal}", path.as_str());
-        if matches!(refusal, Refusal::Busy(_)) { retry(message) } else { ApiError::NotNow { message } }
+        if matches!(refusal, Refusal::Busy(_)) { retry_error(message) } else { ApiError::NotNow { message } }
     })?;
     if !is_dry_run {
         let action = AuditAction::of_fleet("delete", "datasets/versions", &name);
@@ -76,10 +76,10 @@ pub(crate) async fn erase(
         let objects = state.objects.recorded(&Origin::of(&caller), action, 200, &state.issuer.clock);
         let txn = Txn::replace(dataset.key(), revision, objects.encode(&dataset)?);
         if let TxnOutcome::Conflict { .. } = objects.store.txn(txn).await? {
-            return Err(modified());
+            return Err(concurrent_change_error());
         }
     }
-    Ok(Json(erased))
+    Ok(Json(outcome))
 }
 
 /// Builds a copy of the manifest `root` without `path`, and returns it with its new blocks. Returns `None` if the

@@ -169,7 +169,7 @@ fn ordered_suppliers(
     source_count: usize,
 ) -> Vec<Supplier> {
     let mut suppliers: Vec<Supplier> = Vec::new();
-    let mut clusters = BTreeSet::new();
+    let mut seen_clusters = BTreeSet::new();
     for Candidate { cluster, source, is_lent, .. } in candidates {
         // Clusters that lack the cloud identity for the source come last. Keep one of them only if there is no other
         // supplier, so that the client learns why the read is refused.
@@ -180,7 +180,7 @@ fn ordered_suppliers(
         // Check the digest instead of the mtime, unless the path may name a different file on that cluster's machine.
         version.check_mtime &= digest.is_none() || !source.reached_by(&cluster);
         // Only the first supplier of each cluster may fall back to the other sources.
-        let has_fallbacks = source_count > 1 && clusters.insert(cluster.clone());
+        let has_fallbacks = source_count > 1 && seen_clusters.insert(cluster.clone());
         let (request, health) = Default::default();
         suppliers.push(Supplier { cluster, source, version, has_fallbacks, request, health });
     }
@@ -189,7 +189,7 @@ fn ordered_suppliers(
     suppliers
 }
 
-/// Returns a body that streams `range` of a file from the agents that can read it. The cluster `preferred` is tried
+/// Returns a body that streams `range` of a file from the agents that can read it. `preferred_cluster` is tried
 /// first. Fails immediately if no agent delivers the first chunk.
 async fn body(
     state: &RoutesState,
@@ -198,33 +198,34 @@ async fn body(
     path: &RelativePath,
     file: File,
     range: Range<u64>,
-    (caller, preferred): (&Caller, &str),
+    (caller, preferred_cluster): (&Caller, &str),
 ) -> Result<Body, ApiError> {
     // The digest covers the whole file, so a part of the file cannot be checked against it.
     let digest = if range == (0..file.size) { file.digest } else { None };
-    let client = Client { cluster: preferred, ..Client::default() };
+    let client = Client { cluster: preferred_cluster, ..Client::default() };
     let sources = sources(&state.objects, dataset, root).await?;
     if sources.is_empty() {
         return Err(ApiError::VersionGone { message: reads::no_copy_left(dataset, &root.to_string()) });
     }
-    // A source counts as damaged if it has recently delivered this file with a wrong digest. `others` are the rest.
-    let others = file.digest.map_or_else(|| sources.clone(), |digest| state.wrong_files.others(digest, &sources));
-    let error = FileError::Changed(names(sources.iter().filter(|source| !others.contains(source))));
-    let mismatch = ApiError::SourceChanged { message: format!("file \"{}\": {error}", path.as_str()) };
-    if others.is_empty() {
-        return Err(mismatch);
+    // A source counts as damaged if it has recently delivered this file with a wrong digest.
+    let undamaged_sources =
+        file.digest.map_or_else(|| sources.clone(), |digest| state.wrong_files.others(digest, &sources));
+    let error = FileError::Changed(names(sources.iter().filter(|source| !undamaged_sources.contains(source))));
+    let wrong_digest_error = ApiError::SourceChanged { message: format!("file \"{}\": {error}", path.as_str()) };
+    if undamaged_sources.is_empty() {
+        return Err(wrong_digest_error);
     }
 
     // Find the agents that may read the sources.
     let permit = Permit::of(&state.objects, dataset).await?;
     let mut candidates = candidates(&state.objects, dataset, &permit, root, client).await?;
     // Avoid the damaged sources only if some agent can read one of the others.
-    let has_others =
-        others.len() < sources.len() && candidates.iter().any(|candidate| others.contains(&candidate.source));
-    if has_others {
-        candidates.retain(|candidate| others.contains(&candidate.source));
+    let avoids_damaged = undamaged_sources.len() < sources.len()
+        && candidates.iter().any(|candidate| undamaged_sources.contains(&candidate.source));
+    if avoids_damaged {
+        candidates.retain(|candidate| undamaged_sources.contains(&candidate.source));
     }
-    let sources = if has_others { others } else { sources };
+    let sources = if avoids_damaged { undamaged_sources } else { sources };
     let suppliers = ordered_suppliers(candidates, dataset, root, caller, digest, sources.len());
     let mut reading = Box::new(Reading {
         permit,
@@ -240,12 +241,12 @@ async fn body(
         used: BTreeSet::new(),
     });
     // Read the first chunk before responding, so that a failure gets a proper error status.
-    let first = match reading.chunk().await {
+    let first_chunk = match reading.chunk().await {
         // The undamaged sources no longer have the file, so report the wrong digest of the damaged ones. Forget that
         // damage, so that the next download tries those sources again.
-        Err(ApiError::SourceChanged { .. }) if has_others => {
+        Err(ApiError::SourceChanged { .. }) if avoids_damaged => {
             file.digest.into_iter().for_each(|digest| state.wrong_files.forget(digest));
-            return Err(mismatch);
+            return Err(wrong_digest_error);
         }
         Err(ApiError::SourceChanged { .. }) if is_replaced(dataset, root, &reading.sources) => {
             let gone = reads::no_copy_left(dataset, &root.to_string());
@@ -253,18 +254,19 @@ async fn body(
                 message: format!("file \"{}\" has changed, and {gone}", path.as_str()),
             });
         }
-        first => first?,
+        result => result?,
     };
 
     // Stream the remaining chunks. A failure can now only abort the response.
-    let rest = futures::stream::try_unfold(reading, |mut reading| async move {
+    let remaining_chunks = futures::stream::try_unfold(reading, |mut reading| async move {
         if reading.left.is_empty() {
             return Ok(None);
         }
         reading.chunk().await.map(|chunk| Some((chunk, reading)))
     });
-    let rest = rest.inspect_err(|error| tracing::warn!(%error, "a file download was interrupted"));
-    Ok(Body::from_stream(futures::stream::iter([Ok(first)]).chain(rest)))
+    let remaining_chunks =
+        remaining_chunks.inspect_err(|error| tracing::warn!(%error, "a file download was interrupted"));
+    Ok(Body::from_stream(futures::stream::iter([Ok(first_chunk)]).chain(remaining_chunks)))
 }
 
 /// Whether the version can be read only from the dataset's own sources, and those have moved on to a later version.
@@ -283,21 +285,23 @@ impl Reading {
     /// Reads the next chunk, which is never empty, from the first supplier that delivers it. After the last chunk of a
     /// whole file, checks the file's digest.
     async fn chunk(&mut self) -> Result<Bytes, ApiError> {
-        // `health` tracks each supplier's recent failures, and `at` is a supplier's index.
         let this = &*self;
-        let health: Vec<&Health> = this.suppliers.iter().map(|supplier| &supplier.health).collect();
-        let attempt = |at: usize| this.chunk_from(&this.suppliers[at]).map_ok(move |data| (at, data));
-        let (at, data) = first_success(&health, attempt, |_, _| {}).await.map_err(|errors| this.failure(errors))?;
-        self.used.insert(at);
+        let supplier_healths: Vec<&Health> = this.suppliers.iter().map(|supplier| &supplier.health).collect();
+        let try_supplier = |index: usize| this.chunk_from(&this.suppliers[index]).map_ok(move |data| (index, data));
+        let (index, data) =
+            first_success(&supplier_healths, try_supplier, |_, _| {}).await.map_err(|errors| this.failure(errors))?;
+        self.used.insert(index);
         self.continued = true;
         self.left.start += data.len() as u64;
         if let Some(digest) = self.digest {
             self.hasher.update(&data);
             if self.left.is_empty() && digest != Digest::from_bytes(*self.hasher.finalize().as_bytes()) {
                 // Any of the sources that were used may be the damaged one, so remember them all.
-                let used = self.used.iter().map(|at| &self.suppliers[*at].source);
-                used.clone().for_each(|source| self.state.wrong_files.add(digest, source));
-                return Err(ApiError::SourceChanged { message: self.describe(&FileError::Changed(names(used))) });
+                let used_sources = self.used.iter().map(|index| &self.suppliers[*index].source);
+                used_sources.clone().for_each(|source| self.state.wrong_files.add(digest, source));
+                return Err(ApiError::SourceChanged {
+                    message: self.describe(&FileError::Changed(names(used_sources))),
+                });
             }
         }
         Ok(data)
@@ -332,16 +336,17 @@ impl Reading {
         let endpoints = self.permit.confine(&supplier.cluster, &source.endpoints)?;
         let endpoints = lend(objects, &supplier.cluster, &endpoints).await?;
         let mut secrets = secrets(objects, &source.endpoints).await?;
-        let mut others = Vec::new();
+        let mut fallback_sources = Vec::new();
         if supplier.has_fallbacks
             && let Some(cluster) = objects.get::<Cluster>("", &supplier.cluster, Consistency::Stale).await?
         {
-            others = fallbacks(objects, &self.permit, source, &self.sources, &cluster.object, &mut secrets).await;
+            fallback_sources =
+                fallbacks(objects, &self.permit, source, &self.sources, &cluster.object, &mut secrets).await;
         }
         Ok(v1::ReadFile {
             secrets,
             sources: json!(endpoints).to_string().into(),
-            fallbacks: json!(others).to_string().into(),
+            fallbacks: json!(fallback_sources).to_string().into(),
             version: json!(supplier.version).to_string().into(),
             path: self.path.clone(),
             ..v1::ReadFile::default()
@@ -353,25 +358,25 @@ impl Reading {
     /// The result is `SourceChanged` if the file has changed in every source, and otherwise `Unavailable`, which
     /// invites a retry. Its message comes from the first supplier that had an agent.
     fn failure(&self, errors: Vec<FileError>) -> ApiError {
-        let mut unchanged: Vec<&Source> = self.sources.iter().collect();
-        let mut first = None;
-        for (at, (supplier, error)) in self.suppliers.iter().zip(errors).enumerate() {
+        let mut unchanged_sources: Vec<&Source> = self.sources.iter().collect();
+        let mut first_error = None;
+        for (index, (supplier, error)) in self.suppliers.iter().zip(errors).enumerate() {
             match error {
                 // If the hub could not even build the request for the best supplier, return that error unchanged.
-                FileError::Hub(refusal) if at == 0 => return *refusal,
+                FileError::Hub(refusal) if index == 0 => return *refusal,
                 FileError::Agent(AgentRequestError::NoAgent) => {}
                 error => {
                     // Only a cluster that reaches the source can tell that it changed: on another machine, the same
                     // path may name another file.
                     if error.is_change() && supplier.source.reached_by(&supplier.cluster) {
-                        unchanged.retain(|other| **other != supplier.source);
+                        unchanged_sources.retain(|source| **source != supplier.source);
                     }
-                    first.get_or_insert(error);
+                    first_error.get_or_insert(error);
                 }
             }
         }
-        let message = self.describe(&first.unwrap_or(FileError::Agent(AgentRequestError::NoAgent)));
-        if unchanged.is_empty() {
+        let message = self.describe(&first_error.unwrap_or(FileError::Agent(AgentRequestError::NoAgent)));
+        if unchanged_sources.is_empty() {
             ApiError::SourceChanged { message }
         } else {
             ApiError::Unavailable { message, retry_after_seconds: 5 }

@@ -34,39 +34,41 @@ pub(crate) async fn show(
     caller: Extensions,
 ) -> Result<Json<Lineage>, ApiError> {
     let objects = &state.objects;
-    let mut requested = Box::new(dataset(objects, &namespace, &name).await?);
-    let version = query.for_listing().resolve(&requested)?;
+    let mut requested_dataset = Box::new(dataset(objects, &namespace, &name).await?);
+    let version = query.for_listing().resolve(&requested_dataset)?;
     let namespaces = connected_namespaces(&state, &namespace).await?;
     let mut graph = Graph::default();
     // Add the datasets to the graph. Set aside each one whose newest version the leader has yet to compare with the
     // earlier ones, because its lineage depends on that comparison.
-    let mut uncompared = Vec::new();
+    let mut uncompared_datasets = Vec::new();
     for namespace in &namespaces {
-        let add = |dataset: &Dataset| {
+        let add_or_set_aside = |dataset: &Dataset| {
             if dataset.status.as_ref().is_some_and(unchanged_files::is_due) {
-                uncompared.push(dataset.clone());
+                uncompared_datasets.push(dataset.clone());
             } else {
                 graph.add_dataset(dataset);
             }
         };
-        visit(objects, &caller, namespace, &["madeBy", "earlierUids"], add).await?;
+        visit(objects, &caller, namespace, &["madeBy", "earlierUids"], add_or_set_aside).await?;
     }
 
     // Run the missing comparisons in memory, and add those datasets too.
-    let get = state.blocks.getter();
+    let get_block = state.blocks.getter();
     let compare = move || {
-        let all = uncompared.iter_mut().chain([&mut *requested]);
-        all.filter_map(|dataset| dataset.status.as_mut()).for_each(|status| unchanged_files::compare(status, &get));
-        Ok((uncompared, requested))
+        let datasets = uncompared_datasets.iter_mut().chain([&mut *requested_dataset]);
+        datasets
+            .filter_map(|dataset| dataset.status.as_mut())
+            .for_each(|status| unchanged_files::compare(status, &get_block));
+        Ok((uncompared_datasets, requested_dataset))
     };
-    let (compared, requested) = tree::reading(&state, compare).await?;
-    compared.iter().for_each(|dataset| graph.add_dataset(dataset));
+    let (compared_datasets, requested_dataset) = tree::reading(&state, compare).await?;
+    compared_datasets.iter().for_each(|dataset| graph.add_dataset(dataset));
 
     // Add the jobs that have inputs, and extract the part of the graph around the requested version.
     for namespace in &namespaces {
         visit(objects, &caller, namespace, &["inputs"], |process| graph.add_process(process)).await?;
     }
-    let mut lineage = graph.lineage(&requested, version.map(|version| version.number));
+    let mut lineage = graph.lineage(&requested_dataset, version.map(|version| version.number));
     mark_deleted(objects, &caller, &namespace, &mut lineage).await?;
     Ok(Json(lineage))
 }
@@ -100,14 +102,15 @@ async fn mark_deleted(
     lineage: &mut Lineage,
 ) -> Result<(), ApiError> {
     // Caches the answer by dataset uid. A dataset of the same name with another uid means that this one was deleted.
-    let mut is_deleted = BTreeMap::new();
+    let mut deleted_by_uid = BTreeMap::new();
     for id in versions_in(lineage).collect::<Vec<_>>() {
         let namespace = if id.namespace.is_empty() { own_namespace } else { &id.namespace };
-        if !is_deleted.contains_key(&id.uid) && may_get::<Dataset>(caller, namespace, &id.dataset) {
-            let found = objects.get::<Dataset>(namespace, &id.dataset, Consistency::Stale).await?;
-            is_deleted.insert(id.uid.clone(), found.is_none_or(|stored| stored.object.metadata.uid != id.uid));
+        if !deleted_by_uid.contains_key(&id.uid) && may_get::<Dataset>(caller, namespace, &id.dataset) {
+            let current_dataset = objects.get::<Dataset>(namespace, &id.dataset, Consistency::Stale).await?;
+            deleted_by_uid
+                .insert(id.uid.clone(), current_dataset.is_none_or(|stored| stored.object.metadata.uid != id.uid));
         }
-        id.deleted = is_deleted.get(&id.uid) == Some(&true);
+        id.deleted = deleted_by_uid.get(&id.uid) == Some(&true);
     }
     Ok(())
 }
@@ -132,8 +135,9 @@ async fn visit<R: Resource>(
     let has_field =
         |value: &[u8]| str::from_utf8(value).is_ok_and(|text| fields.iter().any(|field| text.contains(field)));
     visit_all(&*objects.store, &prefix, Consistency::Stale, |page| {
-        let chosen = page.iter().filter(|kv| has_field(&kv.value) && kv.key.strip_prefix(&prefix).is_some_and(may_get));
-        chosen.filter_map(|kv| objects.decode::<R>(kv).ok()).for_each(|stored| visit(&stored.object));
+        let candidates =
+            page.iter().filter(|kv| has_field(&kv.value) && kv.key.strip_prefix(&prefix).is_some_and(may_get));
+        candidates.filter_map(|kv| objects.decode::<R>(kv).ok()).for_each(|stored| visit(&stored.object));
     })
     .await?;
     Ok(())

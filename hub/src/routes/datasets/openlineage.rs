@@ -123,39 +123,45 @@ impl Report<'_> {
     /// Records a finished run, with its inputs, as the producer of each dataset that it wrote to. `has_start` says
     /// whether an earlier event reported when the run began.
     async fn record(&mut self, run: &Run, has_start: bool, mut producer: Producer) -> Result<(), ApiError> {
-        let started = run.started.unwrap_or(self.now);
+        let started_at = run.started.unwrap_or(self.now);
         // Match the run's outputs and inputs to datasets.
         let mut outputs = BTreeSet::new();
-        for (place, matches) in self.find(&run.outputs, false).await? {
+        let is_input = false;
+        for (place, matches) in self.find(&run.outputs, is_input).await? {
             if matches.is_empty() {
                 self.recorded.unmatched.push(place.to_string());
             }
             outputs.extend(self.changeable(matches)?);
         }
-        producer.inputs = self.inputs(run, started, &mut producer.other_inputs).await?;
+        producer.inputs = self.inputs(run, started_at, &mut producer.other_inputs).await?;
         if outputs.is_empty() {
             self.recorded.warnings.push("the run is not recorded, because none of its outputs is a dataset".to_owned());
         }
         // Check every version first, so that a refused event records nothing.
         for Match { namespace, name, version } in &outputs {
             let status = dataset(&self.state.objects, namespace, name).await?.status.unwrap_or_default();
-            let named = version.as_deref().map(|reference| status.resolve(reference)).transpose();
-            named.map_err(|why| ApiError::NoSuchVersion { dataset: name.clone(), why })?;
+            let named_version = version.as_deref().map(|reference| status.resolve(reference)).transpose();
+            named_version.map_err(|why| ApiError::NoSuchVersion { dataset: name.clone(), why })?;
         }
 
         // Store the run in each output dataset, with the version that the dataset had when the run began.
         for Match { namespace, name, version } in outputs {
-            let mut stored = producer.clone();
+            let mut output_producer = producer.clone();
             // Inputs in the output's own namespace are stored without a namespace.
-            stored.inputs.iter_mut().filter(|id| id.namespace == namespace).for_each(|id| id.namespace.clear());
+            output_producer
+                .inputs
+                .iter_mut()
+                .filter(|id| id.namespace == namespace)
+                .for_each(|id| id.namespace.clear());
             let edit = |dataset: &mut Dataset| {
                 let status = dataset.status.get_or_insert_default();
                 let number = version
                     .as_deref()
                     .map(|reference| status.resolve(reference).map(|version| version.number))
                     .transpose()?;
-                let start_version = version_at(status, started).filter(|_| has_start).map(|version| version.number);
-                let run = Producer { start_version, ..stored.clone() };
+                let start_version =
+                    if has_start { version_at(status, started_at).map(|version| version.number) } else { None };
+                let run = Producer { start_version, ..output_producer.clone() };
                 reported::record(status, &run, number, rescan::request_soon).map_err(Refusal::Busy)?;
                 Ok(status.version)
             };
@@ -184,39 +190,41 @@ impl Report<'_> {
         Ok(permitted)
     }
 
-    /// Returns the dataset versions that the run has read. The inputs that match no dataset are added to `others`.
+    /// Returns the dataset versions that the run has read. The inputs that match no dataset are added to `unmatched`.
     async fn inputs(
         &mut self,
         run: &Run,
-        started: Timestamp,
-        others: &mut Vec<String>,
+        started_at: Timestamp,
+        unmatched: &mut Vec<String>,
     ) -> Result<Vec<VersionId>, ApiError> {
         // Match each input to the datasets that the caller can see.
-        let mut wanted = BTreeSet::new();
-        for (place, mut matches) in self.find(&run.inputs, true).await? {
+        let mut visible_matches = BTreeSet::new();
+        let is_input = true;
+        for (place, mut matches) in self.find(&run.inputs, is_input).await? {
             matches.retain(|matched| self.filter.shows_dataset(&matched.namespace, &matched.name));
             if matches.is_empty() {
-                others.push(place.to_string());
+                unmatched.push(place.to_string());
             }
-            wanted.extend(matches);
+            visible_matches.extend(matches);
         }
 
         // Find the version that was read: the one that the input names, or else the current one at the run's start.
         let mut inputs = BTreeSet::new();
-        for Match { namespace, name, version } in wanted {
-            let found = self.state.objects.get::<Dataset>(&namespace, &name, Consistency::Linearizable).await?;
-            let id = found.and_then(|stored| {
+        for Match { namespace, name, version } in visible_matches {
+            let stored_dataset =
+                self.state.objects.get::<Dataset>(&namespace, &name, Consistency::Linearizable).await?;
+            let id = stored_dataset.and_then(|stored| {
                 let status = stored.object.status.as_ref()?;
-                let read = match &version {
+                let read_version = match &version {
                     Some(reference) => status.resolve(reference).ok()?,
                     // If the dataset was registered only after the run had started, assume its first version.
-                    None => version_at(status, started).or_else(|| status.version_numbered(1))?,
+                    None => version_at(status, started_at).or_else(|| status.version_numbered(1))?,
                 };
-                Some(VersionId { namespace: namespace.clone(), ..stored.object.version_id(read) })
+                Some(VersionId { namespace: namespace.clone(), ..stored.object.version_id(read_version) })
             });
             match id {
                 Some(id) => _ = inputs.insert(id),
-                None => others.push(format!(
+                None => unmatched.push(format!(
                     "fluvial://{namespace}/{name}{}",
                     version.map(|number| format!("@{number}")).unwrap_or_default()
                 )),
@@ -225,16 +233,18 @@ impl Report<'_> {
 
         // Report all inputs in the response, but keep only `MAX_INPUTS` matched and `MAX_INPUTS` unmatched ones.
         self.recorded.inputs.extend(inputs.iter().map(ToString::to_string));
-        self.recorded.unmatched.extend(others.iter().cloned());
-        let unknown = others.iter().filter(|place| place.starts_with("fluvial://")).take(MAX_INPUTS);
-        self.recorded.warnings.extend(unknown.map(|place| format!("the input {place} is nothing that you may see")));
-        let omitted = inputs.len().saturating_sub(MAX_INPUTS) + others.len().saturating_sub(MAX_INPUTS);
-        others.truncate(MAX_INPUTS);
-        if omitted > 0 {
+        self.recorded.unmatched.extend(unmatched.iter().cloned());
+        let unknown_datasets = unmatched.iter().filter(|place| place.starts_with("fluvial://")).take(MAX_INPUTS);
+        self.recorded
+            .warnings
+            .extend(unknown_datasets.map(|place| format!("the input {place} is nothing that you may see")));
+        let omitted_count = inputs.len().saturating_sub(MAX_INPUTS) + unmatched.len().saturating_sub(MAX_INPUTS);
+        unmatched.truncate(MAX_INPUTS);
+        if omitted_count > 0 {
             self.recorded
                 .warnings
-                .push(format!("{omitted} inputs are not recorded: a run keeps {MAX_INPUTS} of each sort"));
-            others.push(format!("and {omitted} more"));
+                .push(format!("{omitted_count} inputs are not recorded: a run keeps {MAX_INPUTS} of each sort"));
+            unmatched.push(format!("and {omitted_count} more"));
         }
         Ok(inputs.into_iter().take(MAX_INPUTS).collect())
     }
@@ -271,21 +281,21 @@ impl Report<'_> {
         }
 
         // Pick the innermost match for each location. A reference to a dataset by name needs no search.
-        let matches = |place: &Place| {
+        let matches_of = |place: &Place| {
             if let Place::Dataset { namespace, name, version } = place.clone() {
                 return vec![Match { namespace, name, version }];
             }
             let uris = enclosing_uris(place);
-            let containing = holders.iter().filter(|holder| uris.contains(&holder.uri));
+            let enclosing_holders = holders.iter().filter(|holder| uris.contains(&holder.uri));
             let depth = |holder: &Holder| holder.uri.matches('/').count();
-            let innermost = containing.clone().map(depth).max();
+            let max_depth = enclosing_holders.clone().map(depth).max();
             let to_match = |holder: &Holder| Match {
                 namespace: holder.namespace.clone(),
                 name: holder.dataset.clone(),
                 version: holder.version.map(|number| number.to_string()),
             };
-            containing.filter(|holder| Some(depth(holder)) == innermost).map(to_match).collect()
+            enclosing_holders.filter(|holder| Some(depth(holder)) == max_depth).map(to_match).collect()
         };
-        Ok(places.iter().map(|place| (place, matches(place))).collect())
+        Ok(places.iter().map(|place| (place, matches_of(place))).collect())
     }
 }

@@ -137,24 +137,24 @@ async fn respond(
     reports: Vec<(Option<String>, Option<Summary>)>,
     cutover: Option<AfterCutover>,
 ) -> Result<Response, ApiError> {
-    let get = state.blocks.getter();
+    let get_block = state.blocks.getter();
     stream_lines(state, move |send| {
         // Begin with the paths that the cutover excluded. `send` returns false once the client has disconnected.
         if !cutover.iter().flat_map(|cutover| &cutover.excluded).all(|path| send(excluded_row(path))) {
             return;
         }
-        for (copy, summary) in reports {
+        for (copy_uri, summary) in reports {
             let Some(summary) = summary else { continue };
             let Ok(root) = summary.rows_root.parse() else { continue };
-            for row in file_report::read(root, &get) {
-                let row = row.map_err(|error| error.to_string());
+            for line in file_report::read(root, &get_block) {
+                let line = line.map_err(|error| error.to_string());
                 let row =
-                    row.and_then(|row| serde_json::from_str::<Map<_, _>>(&row).map_err(|error| error.to_string()));
+                    line.and_then(|text| serde_json::from_str::<Map<_, _>>(&text).map_err(|error| error.to_string()));
                 let keep_going = match row {
                     Ok(row) if !is_counted(&summary, &row) => continue,
                     Ok(row) => {
                         let Some(mut row) = after_cutover(row, cutover.as_ref()) else { continue };
-                        row.extend(copy.as_ref().map(|uri| ("copy".to_owned(), json!(uri))));
+                        row.extend(copy_uri.as_ref().map(|uri| ("copy".to_owned(), json!(uri))));
                         send(Value::Object(row))
                     }
                     Err(error) => {

@@ -144,15 +144,17 @@ async fn update(
     change: fn(&mut DatasetStatus) -> bool,
 ) -> Result<Box<Dataset>, ApiError> {
     for _ in 0..MAX_ATTEMPTS {
-        let found = state.objects.get::<Dataset>(namespace, name, Consistency::Linearizable).await?;
-        let Stored { object, revision, .. } = found.ok_or_else(|| ApiError::NotFound(subject(name)))?;
-        let mut object = Box::new(object);
-        if !object.status.as_mut().is_some_and(change) {
-            return Ok(object);
+        let stored_dataset = state.objects.get::<Dataset>(namespace, name, Consistency::Linearizable).await?;
+        let Stored { object: dataset, revision, .. } =
+            stored_dataset.ok_or_else(|| ApiError::NotFound(subject(name)))?;
+        let mut dataset = Box::new(dataset);
+        let has_changed = dataset.status.as_mut().is_some_and(change);
+        if !has_changed {
+            return Ok(dataset);
         }
-        let txn = Txn::replace(object.key(), revision, state.objects.encode(&*object)?);
+        let txn = Txn::replace(dataset.key(), revision, state.objects.encode(&*dataset)?);
         if let TxnOutcome::Committed { .. } = state.objects.txn(txn).await? {
-            return Ok(object);
+            return Ok(dataset);
         }
     }
     Err(ApiError::Unavailable { message: format!("dataset \"{name}\" keeps changing"), retry_after_seconds: 1 })
@@ -178,9 +180,9 @@ impl Writable {
         read_only(&self.dataset.metadata.name, why)
     }
 
-    /// Returns a handle to the path `inside` of the source `endpoint`, through an agent that may write there. The
-    /// cluster that scans the sources is preferred.
-    async fn remote(&self, (endpoint, inside): (&Endpoint, RelativePath)) -> Result<Box<Remote>, ApiError> {
+    /// Returns a handle to `path` in the source `endpoint`, through an agent that may write there. The cluster that
+    /// scans the sources is preferred.
+    async fn remote(&self, (endpoint, path): (&Endpoint, RelativePath)) -> Result<Box<Remote>, ApiError> {
         let objects = &self.state.objects;
         let meta = &self.dataset.metadata;
         if let Some(why) = fluvial_model::tenancy::detached::refusal(&self.dataset) {
@@ -191,24 +193,25 @@ impl Writable {
             message: format!("no cluster has listed the sources of dataset \"{}\" yet", meta.name),
             retry_after_seconds: 1,
         })?;
-        let found = objects.get::<Cluster>("", &cluster, Consistency::Stale).await?;
+        let scanning_cluster = objects.get::<Cluster>("", &cluster, Consistency::Stale).await?;
         // The cluster that scans the sources may be unable to write to them, for example because its cloud identity is
         // lent only for reading. Another cluster then stands in.
         let needs_identity = endpoint.identity.is_some();
         let confine = |cluster: &str| self.permit.confine(cluster, std::slice::from_ref(endpoint));
         let may_need_stand_in = needs_identity
             || confine(&cluster).is_err()
-            || !found.is_some_and(|found| writes::can_write(&found.object));
+            || !scanning_cluster.is_some_and(|stored| writes::can_write(&stored.object));
         if may_need_stand_in {
-            let mut all = crate::reads::clusters(objects, needs_identity).await?;
+            let mut candidates = crate::reads::clusters(objects, needs_identity).await?;
             // Consider only the clusters that the grants allow, with the scanning cluster first.
-            all.retain(|other| confine(&other.metadata.name).is_ok());
-            all.sort_by_key(|other| other.metadata.name != cluster);
-            cluster = writes::stand_in(&self.dataset, &all).map_or(cluster, |other| other.metadata.name.clone());
+            candidates.retain(|candidate| confine(&candidate.metadata.name).is_ok());
+            candidates.sort_by_key(|candidate| candidate.metadata.name != cluster);
+            cluster = writes::stand_in(&self.dataset, &candidates)
+                .map_or(cluster, |candidate| candidate.metadata.name.clone());
         }
         let key = DatasetKey { namespace: meta.namespace.clone(), name: meta.name.clone(), uid: meta.uid.clone() };
-        let confined = confine(&cluster)?;
-        Remote::new(&self.state, &cluster, Some(key), &confined[0], inside).await
+        let confined_endpoints = confine(&cluster)?;
+        Remote::new(&self.state, &cluster, Some(key), &confined_endpoints[0], path).await
     }
 
     /// A handle for reading `path` in the source that has it.
@@ -287,20 +290,20 @@ impl Writable {
     async fn count(&self, source: &Endpoint) -> Result<u64, ApiError> {
         let meta = &self.dataset.metadata;
         let deadline = Instant::now() + HOLD_TIMEOUT;
-        let unconfirmed =
+        let unconfirmed_error =
             |why: String| ApiError::Timeout { message: format!("the change was made, but is not confirmed: {why}") };
         while Instant::now() < deadline {
             let record = |status: &mut DatasetStatus| status.write_hold.is_none() && rescan::record_change(status);
-            let current = update(&self.state, (&meta.namespace, &meta.name), record).await;
-            let current = current.map_err(|error| unconfirmed(error.to_string()))?;
-            if !has_source(&current, source) {
+            let outcome = update(&self.state, (&meta.namespace, &meta.name), record).await;
+            let current_dataset = outcome.map_err(|error| unconfirmed_error(error.to_string()))?;
+            if !has_source(&current_dataset, source) {
                 return Err(switched());
-            } else if !is_held(&current) {
-                return Ok(current.status.map_or(0, |status| status.scan.source_changes));
+            } else if !is_held(&current_dataset) {
+                return Ok(current_dataset.status.map_or(0, |status| status.scan.source_changes));
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
-        Err(unconfirmed("a cutover has begun; repeat it afterwards".to_owned()))
+        Err(unconfirmed_error("a cutover has begun; repeat it afterwards".to_owned()))
     }
 }
 
@@ -355,8 +358,8 @@ pub(crate) async fn put(
     extensions: Extensions,
     body: Body,
 ) -> Result<Json<Value>, ApiError> {
-    let is_whole = offset == 0 && !more;
-    if !is_whole && upload.is_none() {
+    let is_whole_file = offset == 0 && !more;
+    if !is_whole_file && upload.is_none() {
         return Err(ApiError::BadRequest("offset and more need upload=ID, with any unique text".to_owned()));
     }
     let parse_mode = |text: String| {
@@ -364,29 +367,29 @@ pub(crate) async fn put(
             || ApiError::BadRequest(format!("mode is \"{}\"; it must be 0 to 777 in octal", printable(&text)));
         u32::from_str_radix(&text, 8).ok().filter(|mode| *mode <= 0o777).ok_or_else(invalid)
     };
-    let size = if is_whole { size.or(body.size_hint().exact()) } else { size };
+    let size = if is_whole_file { size.or(body.size_hint().exact()) } else { size };
     let mode = mode.map(parse_mode).transpose()?;
     let mut upload = Upload::at(upload, offset, NewFile { size, mode, exclusive });
     let mut frames = body.into_data_stream();
 
     // Forward the body to an agent. The last chunk is held back, because sending it commits the file.
-    let mut used = None;
-    let written = Box::pin(async {
-        let remote = used.insert(Writable::open(&state, &names).await?.replaceable(&path).await?);
-        let last = remote.send_all_but_last(&mut upload, &mut frames).await?;
-        let call = upload.next(&last, !more);
+    let mut opened_remote = None;
+    let outcome = Box::pin(async {
+        let remote = opened_remote.insert(Writable::open(&state, &names).await?.replaceable(&path).await?);
+        let last_chunk = remote.send_all_but_last(&mut upload, &mut frames).await?;
+        let call = upload.next(&last_chunk, !more);
         if more {
-            return remote.call(call, last).await.map(|_| Json(json!({})));
+            return remote.call(call, last_chunk).await.map(|_| Json(json!({})));
         }
         // Check the dataset again, because receiving the body may have taken hours.
         let writable = Writable::open(&state, &names).await?;
         let remote = writable.replaceable(&path).await?;
-        writable.change(Origin::of(&extensions), remote, call, last).await
+        writable.change(Origin::of(&extensions), remote, call, last_chunk).await
     })
     .await;
-    if written.is_err() {
+    if outcome.is_err() {
         // If this request began the upload, discard what it has sent.
-        if let Some(remote) = used
+        if let Some(remote) = opened_remote
             && offset == 0
         {
             remote.abort(upload).await;
@@ -394,7 +397,7 @@ pub(crate) async fn put(
         // Drain the body. Otherwise a client that is still sending would see a broken connection instead of the error.
         let _ = tokio::time::timeout(DRAIN_TIMEOUT, async { while let Some(Ok(_)) = frames.next().await {} }).await;
     }
-    written
+    outcome
 }
 
 /// `DELETE source/upload`: discards the pieces that were sent.
@@ -465,14 +468,16 @@ pub(crate) async fn scan(
         let status = dataset(&state.objects, &namespace, &name).await?.status.map(Box::new).unwrap_or_default();
         // Fix the default in the first round, so that later changes do not prolong the wait. A number that was never
         // issued stands for the latest change.
-        let change = (*change.get_or_insert(status.scan.source_changes)).min(status.scan.source_changes);
-        let done = status.scan.listed_changes >= change;
-        if done || Instant::now() >= deadline {
-            if !done && let Some(why) = rescan::failure(&status) {
+        let latest_change = status.scan.source_changes;
+        let requested_change = *change.get_or_insert(latest_change);
+        let awaited_change = requested_change.min(latest_change);
+        let is_scanned = status.scan.listed_changes >= awaited_change;
+        if is_scanned || Instant::now() >= deadline {
+            if !is_scanned && let Some(why) = rescan::failure(&status) {
                 let message = format!("the files are written, but dataset \"{name}\" cannot be scanned: {why}");
                 return Err(ApiError::NotNow { message });
             }
-            return Ok(Json(json!({ "done": done, "change": change, "version": status.version })));
+            return Ok(Json(json!({ "done": is_scanned, "change": awaited_change, "version": status.version })));
         }
         if !status.scan.is_running() {
             update(&state, (&namespace, &name), rescan::expedite).await?;

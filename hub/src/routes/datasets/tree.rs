@@ -129,16 +129,18 @@ pub(crate) async fn list(
         return Ok(axum::Json(answer).into_response());
     }
     let limit = query.limit.unwrap_or(DEFAULT_LIMIT).clamp(1, MAX_LIMIT);
-    let get = state.blocks.getter();
+    let get_block = state.blocks.getter();
     let listed_path = directory.clone();
     let after = query.after.filter(|name| !name.is_empty());
     // One extra entry shows whether there is another page.
-    let mut found = reading(&state, move || list_tree(root, &listed_path, after.as_deref(), limit + 1, &get)).await?;
-    let more = found.len() > limit;
-    found.truncate(limit);
-    let next = if more { found.last().map(|last| last.name.clone()) } else { None };
-    let items: Vec<_> = found.iter().map(|listed| named(&listed.name, &listed.item)).collect();
-    Ok(axum::Json(json!({ "root": root, "path": directory.as_str(), "items": items, "next": next })).into_response())
+    let mut entries =
+        reading(&state, move || list_tree(root, &listed_path, after.as_deref(), limit + 1, &get_block)).await?;
+    let has_more = entries.len() > limit;
+    entries.truncate(limit);
+    let next_after = if has_more { entries.last().map(|last| last.name.clone()) } else { None };
+    let items: Vec<_> = entries.iter().map(|entry| named(&entry.name, &entry.item)).collect();
+    Ok(axum::Json(json!({ "root": root, "path": directory.as_str(), "items": items, "next": next_after }))
+        .into_response())
 }
 
 /// The JSON of an entry in a listing. A directory also has the totals of its subtree.
@@ -178,29 +180,31 @@ pub(crate) async fn diff(
 ) -> Result<Response, ApiError> {
     let dataset = dataset(&state.objects, &namespace, &name).await?;
     // If the dataset did not exist yet at `from`, compare with an empty tree, whose block no hub stores.
-    let (empty, empty_block) = empty_tree();
-    let is_new =
+    let (empty_root, empty_block) = empty_tree();
+    let did_not_exist =
         dataset.status.as_ref().is_some_and(|status| status.is_newer_than(&query.from, jiff::Timestamp::now()));
-    let from = if is_new {
-        empty
+    let old_root = if did_not_exist {
+        empty_root
     } else {
         comparable_version(&state.objects, &dataset, Some(&query.from), &extensions).await?
     };
-    let to = comparable_version(&state.objects, &dataset, query.to.as_deref(), &extensions).await?;
-    let [from, to] = [from, to].map(|root| with_digests(&dataset, root).unwrap_or(root));
-    let stored = state.blocks.getter();
-    let get = move |hash: &BlockHash| if *hash == empty.block() { Some(empty_block.clone()) } else { stored(hash) };
+    let new_root = comparable_version(&state.objects, &dataset, query.to.as_deref(), &extensions).await?;
+    let [old_root, new_root] = [old_root, new_root].map(|root| with_digests(&dataset, root).unwrap_or(root));
+    let get_stored_block = state.blocks.getter();
+    let get_block = move |hash: &BlockHash| {
+        if *hash == empty_root.block() { Some(empty_block.clone()) } else { get_stored_block(hash) }
+    };
 
     // The blocking thread reports whether both versions have digests before its first line, in time for the header.
-    let (compared, has_all_digests) = tokio::sync::oneshot::channel();
+    let (digests_sender, has_all_digests) = tokio::sync::oneshot::channel();
     let lines = stream_lines(&state, move |send| {
-        let _ = compared.send(has_digests(from, &get) && has_digests(to, &get));
-        let renames = if query.renames { Renames::between(from, to, &get) } else { Renames::default() };
-        compare(from, to, &renames, &get, send);
+        let _ = digests_sender.send(has_digests(old_root, &get_block) && has_digests(new_root, &get_block));
+        let renames = if query.renames { Renames::between(old_root, new_root, &get_block) } else { Renames::default() };
+        compare(old_root, new_root, &renames, &get_block, send);
     });
     let lines = lines.await?;
-    let compared = if has_all_digests.await == Ok(true) { "contents" } else { "metadata" };
-    Ok(([("fluvial-compared", compared)], lines).into_response())
+    let comparison_basis = if has_all_digests.await == Ok(true) { "contents" } else { "metadata" };
+    Ok(([("fluvial-compared", comparison_basis)], lines).into_response())
 }
 
 /// Returns the root of an equivalent manifest in which every file has a digest, or `None` if the version has no such
@@ -240,19 +244,21 @@ fn has_digests(root: Root, get: &impl Fn(&BlockHash) -> Option<Bytes>) -> bool {
 /// Sends one JSON line for each difference between two versions, until `send` returns false. A renamed file gets one
 /// line, at its new path.
 fn compare(
-    from: Root,
-    to: Root,
+    old_root: Root,
+    new_root: Root,
     renames: &Renames,
-    get: &impl Fn(&BlockHash) -> Option<Bytes>,
+    get_block: &impl Fn(&BlockHash) -> Option<Bytes>,
     mut send: impl FnMut(Value) -> bool,
 ) {
     let mut visit = |difference: Difference| {
         // Skip a difference that is only a missing digest, and the removal at a renamed file's old path.
-        let shown = difference.ignoring_unknown_digests().filter(|difference| !renames.is_old_path(&difference.path));
-        let keep_going = shown.is_none_or(|difference| send(line(&difference, renames.old_path(&difference.path))));
+        let shown_difference =
+            difference.ignoring_unknown_digests().filter(|difference| !renames.is_old_path(&difference.path));
+        let keep_going =
+            shown_difference.is_none_or(|difference| send(line(&difference, renames.old_path(&difference.path))));
         if keep_going { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
     };
-    if let Err(error) = diff_trees(from, to, get, &mut visit) {
+    if let Err(error) = diff_trees(old_root, new_root, get_block, &mut visit) {
         send(json!({ "error": error.to_string() }));
     }
 }

@@ -86,15 +86,17 @@ pub(crate) async fn list(
 ) -> Result<Json<Value>, ApiError> {
     let mut dataset = dataset(&state.objects, &namespace, &name).await?;
     start_history(dataset.status.get_or_insert_default(), state.issuer.clock.now());
-    let requested = query.resolve(&dataset)?;
-    let all = dataset.status.iter().flat_map(|status| &status.versions);
-    let chosen = all.filter(|version| requested.as_ref().is_none_or(|requested| requested.number == version.number));
-    let items: Vec<VersionInfo> = chosen.map(|version| describe(&dataset, version)).collect();
-    let mut kept_bytes = BTreeMap::<&str, u64>::new();
+    let requested_version = query.resolve(&dataset)?;
+    let all_versions = dataset.status.iter().flat_map(|status| &status.versions);
+    let listed_versions = all_versions.filter(|version| {
+        requested_version.as_ref().is_none_or(|requested_version| requested_version.number == version.number)
+    });
+    let items: Vec<VersionInfo> = listed_versions.map(|version| describe(&dataset, version)).collect();
+    let mut kept_bytes_by_storage = BTreeMap::<&str, u64>::new();
     for copy in dataset.status.iter().flat_map(|status| &status.homes).filter(|copy| copy.kept_bytes > 0) {
-        *kept_bytes.entry(&copy.storage).or_default() += copy.kept_bytes;
+        *kept_bytes_by_storage.entry(&copy.storage).or_default() += copy.kept_bytes;
     }
-    let mut answer = json!({ "items": items, "keptBytes": kept_bytes });
+    let mut answer = json!({ "items": items, "keptBytes": kept_bytes_by_storage });
     // A reference that does not resolve as a number, tag or root may be a time. Then explain what it selected.
     if let Some((status, reference)) = dataset.status.as_ref().zip(query.version.as_deref())
         && status.resolve(reference).is_err()
@@ -116,14 +118,14 @@ pub(crate) async fn tag(
 ) -> Result<Json<VersionInfo>, ApiError> {
     let edit = |dataset: &mut Dataset| {
         let status = dataset.status.get_or_insert_default();
-        let named =
+        let named_version =
             version.as_deref().map(|reference| status.resolve_at(reference, state.issuer.clock.now())).transpose()?;
-        let number = named.map(|version| version.number);
+        let number = named_version.map(|version| version.number);
         if force && !allow_loss {
             requests::check_loss(status, &tag, number)?;
         }
-        let number = number.map(|number| number.to_string());
-        requests::tag(status, &tag, number.as_deref(), force)
+        let number_text = number.map(|number| number.to_string());
+        requests::tag(status, &tag, number_text.as_deref(), force)
     };
     update(&state, name, &caller, ("update", "datasets/tags"), &edit).await
 }
@@ -188,8 +190,9 @@ pub(crate) async fn update(
     let action = AuditAction { api_group, namespace: namespace.clone(), ..action };
     let objects = state.objects.recorded(&Origin::of(caller), action, 200, &state.issuer.clock);
     for attempt in 0..ATTEMPTS {
-        let found = objects.get::<Dataset>(&namespace, &name, Consistency::Linearizable).await?;
-        let Stored { object: mut dataset, revision } = found.ok_or_else(|| ApiError::NotFound(subject(&name)))?;
+        let stored_dataset = objects.get::<Dataset>(&namespace, &name, Consistency::Linearizable).await?;
+        let Stored { object: mut dataset, revision } =
+            stored_dataset.ok_or_else(|| ApiError::NotFound(subject(&name)))?;
         start_history(dataset.status.get_or_insert_default(), state.issuer.clock.now());
         let number = edit(&mut dataset).map_err(|refusal| refused(&name, refusal))?;
         let version = dataset.status.as_ref().and_then(|status| status.version_numbered(number));

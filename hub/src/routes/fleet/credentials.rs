@@ -79,15 +79,15 @@ pub(crate) async fn create(
     }
     let request: CredentialRequest = serde_json::from_slice(&body)
         .map_err(|error| ApiError::BadRequest(format!("expected {{\"csr\": PEM}} or {{\"token\": true}}: {error}")))?;
-    let life = request.lifetime()?;
+    let lifetime = request.lifetime()?;
     let user = user(&state, &name).await?;
     let origin = Origin::of(&extensions);
     let (caller, rights) = caller(&extensions);
     authorize_impersonation(&rights, &caller, &name, &user.object.spec.groups)?;
     match (&request.csr, request.token) {
-        (Some(csr), false) => certificate(&state, &user, csr, life, &origin).await,
+        (Some(csr), false) => certificate(&state, &user, csr, lifetime, &origin).await,
         (None, true) => {
-            let response = token(&state, &user, life, &origin).await?;
+            let response = token(&state, &user, lifetime, &origin).await?;
             // Wait until this hub knows the token, so that the caller can use it immediately.
             rights.catch_up(&*state.objects.store).await;
             Ok(response)
@@ -126,14 +126,14 @@ fn refused(error: IssueError) -> ApiError {
 async fn token(
     state: &RoutesState,
     user: &Stored<User>,
-    life: Duration,
+    lifetime: Duration,
     origin: &Origin,
 ) -> Result<Response, ApiError> {
-    let mut random = [0; USER_SECRET_BYTES];
-    rand::fill(&mut random);
-    let secret = UserSecret::mint(&random);
+    let mut random_bytes = [0; USER_SECRET_BYTES];
+    rand::fill(&mut random_bytes);
+    let secret = UserSecret::mint(&random_bytes);
     let now = state.issuer.clock.now();
-    let expires_at = SignedDuration::try_from(life).ok().and_then(|life| now.checked_add(life).ok());
+    let expires_at = SignedDuration::try_from(lifetime).ok().and_then(|lifetime| now.checked_add(lifetime).ok());
     let owner = &user.object.metadata;
     let spec = UserTokenSpec {
         user: owner.name.clone(),
@@ -141,16 +141,16 @@ async fn token(
         secret_hash: secret.secret_hash(),
         expires_at,
     };
-    let mut object = UserToken::new("", secret.id(), spec);
-    begin(&mut object.metadata, now);
-    object.metadata.owner_references = vec![user.object.as_owner()];
+    let mut token_object = UserToken::new("", secret.id(), spec);
+    begin(&mut token_object.metadata, now);
+    token_object.metadata.owner_references = vec![user.object.as_owner()];
 
     // Store the token with its audit record, unless the user has changed since the caller was authorized.
-    let mut txn = Txn::create(object.key(), state.objects.encode(&object)?);
+    let mut txn = Txn::create(token_object.key(), state.objects.encode(&token_object)?);
     txn.compares.push(Compare::UnchangedSince { key: user.object.key(), revision: user.revision });
-    let mut entry = origin.entry(&AuditAction::of_fleet("create", "usertokens", secret.id()), 201, now);
-    entry.add(&format!("user/{}", owner.name));
-    txn.audit.push(entry);
+    let mut audit_entry = origin.entry(&AuditAction::of_fleet("create", "usertokens", secret.id()), 201, now);
+    audit_entry.add(&format!("user/{}", owner.name));
+    txn.audit.push(audit_entry);
     match state.objects.store.txn(txn).await? {
         TxnOutcome::Committed { .. } => {
             let token = secret.text();
@@ -183,11 +183,15 @@ pub(crate) async fn revoke(
     let token_count = ops.len() - 1;
     let origin = Origin::of(request.extensions());
     let (_, rights) = caller(request.extensions());
-    let entry =
+    let audit_entry =
         origin.entry(&AuditAction::of_fleet("revoke", "certificates", &identity.path()), 200, state.issuer.clock.now());
     // Transactions are limited in size, so delete many tokens in batches.
-    for part in ops.chunks(fluvial_raft::store::COMMON_TXN_OPS) {
-        state.objects.store.txn(Txn { ops: part.to_vec(), audit: vec![entry.clone()], ..Txn::default() }).await?;
+    for batch in ops.chunks(fluvial_raft::store::COMMON_TXN_OPS) {
+        state
+            .objects
+            .store
+            .txn(Txn { ops: batch.to_vec(), audit: vec![audit_entry.clone()], ..Txn::default() })
+            .await?;
     }
     rights.catch_up(&*state.objects.store).await;
     let mut response = (StatusCode::OK, axum::Json(json!({ "user": name, "tokens": token_count }))).into_response();

@@ -62,9 +62,9 @@ pub(crate) async fn show(
     let mut items = analysis.finish();
     for item in &mut items {
         let namespace = &item.namespace;
-        let on =
+        let datasets =
             ActionTarget::Resource { group: DATA_GROUP, resource: "datasets", subresource: "", namespace, name: "" };
-        if allowed(&extensions, Verb::List, on, None).is_err() {
+        if allowed(&extensions, Verb::List, datasets, None).is_err() {
             item.objects.clear();
         }
     }

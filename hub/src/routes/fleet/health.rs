@@ -25,19 +25,19 @@ use crate::status::{ApiError, Subject};
 /// and the agent lacks. `agentRefusedAt` is set while a second agent of the cluster is being refused. `routes` lists
 /// the cluster's routes that are slow or missing.
 pub(crate) async fn show(State(state): State<RoutesState>, Path(name): Path<String>) -> Result<Json<Value>, ApiError> {
-    let found = state.objects.get::<Cluster>("", &name, Consistency::Stale).await?;
-    let status = found.ok_or_else(|| ApiError::NotFound(Subject::new(&Cluster::INFO, &name)))?.object.status;
+    let stored_cluster = state.objects.get::<Cluster>("", &name, Consistency::Stale).await?;
+    let status = stored_cluster.ok_or_else(|| ApiError::NotFound(Subject::new(&Cluster::INFO, &name)))?.object.status;
     let status = status.unwrap_or_default();
-    let mut missing = features::supported();
-    missing.retain(|feature| !status.features.contains(feature));
+    let mut missing_features = features::supported();
+    missing_features.retain(|feature| !status.features.contains(feature));
     // Find out whether this is the fleet's only cluster, by listing a page of one.
-    let first = ListRequest {
+    let one_cluster_page = ListRequest {
         prefix: Cluster::INFO.prefix(),
         limit: Some(1),
         consistency: Consistency::Stale,
         ..ListRequest::default()
     };
-    let is_alone = !state.objects.store.list(first).await?.more;
+    let is_only_cluster = !state.objects.store.list(one_cluster_page).await?.more;
     let machine = match ask(&state, &name, Question::DescribeMachine(DescribeMachine {})).await {
         Ok(data) => serde_json::from_slice::<Machine>(&data).map_err(|error| error.to_string()),
         Err(AgentRequestError::NoAgent) => Err("its agent is not connected".to_owned()),
@@ -51,8 +51,8 @@ pub(crate) async fn show(State(state): State<RoutesState>, Path(name): Path<Stri
     Ok(Json(json!({
         "machine": machine.as_ref().ok(),
         "problem": machine.as_ref().err(),
-        "routes": if machine.is_ok() { relays::findings(&status, is_alone) } else { Vec::new() },
-        "missingFeatures": missing,
+        "routes": if machine.is_ok() { relays::findings(&status, is_only_cluster) } else { Vec::new() },
+        "missingFeatures": missing_features,
         "agentRefusedAt": refused_at.map(crate::clock::seconds),
     })))
 }

@@ -45,20 +45,24 @@ pub(crate) async fn list(State(state): State<RoutesState>, RawQuery(query): RawQ
     let hubs = state.peers.hubs();
     let mut items: Vec<_> = hubs.iter().map(describe).collect();
     if query.is_some_and(|query| query.split('&').any(|pair| pair == "details=true")) {
-        let states = join_all(hubs.iter().map(|hub| ask(&state, hub))).await;
-        let newest = states.iter().flatten().map(|(hub, _)| hub.revision).max().unwrap_or_default();
-        for (item, answer) in items.iter_mut().zip(states) {
-            let (state, version, lag) = match answer {
+        let answers = join_all(hubs.iter().map(|hub| ask(&state, hub))).await;
+        let newest_revision = answers.iter().flatten().map(|(hub, _)| hub.revision).max().unwrap_or_default();
+        for (item, answer) in items.iter_mut().zip(answers) {
+            let (hub_state, version, lag) = match answer {
                 Ok((hub, machine)) => {
                     item["machine"] = json!(machine);
-                    (if hub.is_ready { "Ready" } else { "NotReady" }, Some(hub.version), Some(newest - hub.revision))
+                    (
+                        if hub.is_ready { "Ready" } else { "NotReady" },
+                        Some(hub.version),
+                        Some(newest_revision - hub.revision),
+                    )
                 }
                 // An older hub has no access rule for this call, and therefore refuses it.
                 Err(status) if status.code() == Code::PermissionDenied => ("Unknown", Some("older".to_owned()), None),
                 Err(status) if status.message() == Starting::MESSAGE => ("NotReady", None, None),
                 Err(_) => ("Unreachable", None, None),
             };
-            item["state"] = json!(state);
+            item["state"] = json!(hub_state);
             item["version"] = json!(version);
             item["lag"] = json!(lag);
         }
@@ -102,33 +106,33 @@ pub(crate) async fn leave(
     // Refuse unless another voting hub stays in the fleet.
     let key = hub_key(id);
     let hubs = admitted_hubs(&state.objects, Consistency::Linearizable).await?;
-    let stays = |other: u64| other != id && hubs.iter().any(|hub| hub.id == other && !hub.leaving);
-    let votes = |other: u64| state.peers.hubs().iter().any(|hub| hub.id == other && hub.voter);
-    if !hubs.iter().any(|hub| stays(hub.id) && votes(hub.id)) {
+    let is_staying = |other_id: u64| other_id != id && hubs.iter().any(|hub| hub.id == other_id && !hub.leaving);
+    let is_voter = |other_id: u64| state.peers.hubs().iter().any(|hub| hub.id == other_id && hub.voter);
+    if !hubs.iter().any(|hub| is_staying(hub.id) && is_voter(hub.id)) {
         // Refuse even if other hubs have joined: they may never start, and a removal that waited for them would
         // surprise the operator.
-        let joined: Vec<String> =
-            hubs.iter().filter(|hub| stays(hub.id)).map(|hub| format!("hub {}", hub.id)).collect();
-        let others = match joined.as_slice() {
+        let joined_hubs: Vec<String> =
+            hubs.iter().filter(|hub| is_staying(hub.id)).map(|hub| format!("hub {}", hub.id)).collect();
+        let joined_note = match joined_hubs.as_slice() {
             [] => String::new(),
-            joined => format!("; joined, but not voting until started: {}", joined.join(", ")),
+            names => format!("; joined, but not voting until started: {}", names.join(", ")),
         };
         return Err(ApiError::BadRequest(format!(
-            "hub {id} is the last one that votes, and removing it would make the fleet unusable{others}"
+            "hub {id} is the last one that votes, and removing it would make the fleet unusable{joined_note}"
         )));
     }
 
     // Mark the hub's record as leaving. The leader then carries out the removal.
-    let missing = || ApiError::NoSuchPath { path: format!("hub {id}") };
-    let stored = state.objects.store.get(&key, Consistency::Linearizable).await?.ok_or_else(missing)?;
-    let unreadable = |error: serde_json::Error| ApiError::Internal { message: error.to_string() };
-    let mut hub: AdmittedHub = serde_json::from_slice(&stored.value).map_err(unreadable)?;
+    let no_such_hub = || ApiError::NoSuchPath { path: format!("hub {id}") };
+    let stored = state.objects.store.get(&key, Consistency::Linearizable).await?.ok_or_else(no_such_hub)?;
+    let json_error = |error: serde_json::Error| ApiError::Internal { message: error.to_string() };
+    let mut hub: AdmittedHub = serde_json::from_slice(&stored.value).map_err(json_error)?;
     hub.leaving = true;
     hub.removal_deadline = Some(deadline);
-    let value = serde_json::to_vec(&hub).map_err(unreadable)?;
+    let value = serde_json::to_vec(&hub).map_err(json_error)?;
     let Extension(origin) = origin.unwrap_or_default();
-    let act = AuditAction::of_fleet("delete", "hubs", &id.to_string());
-    let objects = state.objects.recorded(&origin, act, 202, &state.issuer.clock);
+    let action = AuditAction::of_fleet("delete", "hubs", &id.to_string());
+    let objects = state.objects.recorded(&origin, action, 202, &state.issuer.clock);
     match objects.store.txn(Txn::replace(key, stored.mod_revision, value)).await? {
         TxnOutcome::Committed { .. } => {
             Ok((StatusCode::ACCEPTED, axum::Json(json!({ "id": id, "leaving": true, "deadline": deadline })))

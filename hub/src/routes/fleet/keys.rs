@@ -105,14 +105,14 @@ pub(crate) async fn change(
             check_finish(&state, key, request.now, &extensions).await?;
             // Only record the request. The leader then finishes the rotation.
             let when = if request.now { Finish::Now } else { Finish::WhenSettled };
-            let asked = leader::request_finish(&objects, key, when).await;
-            if !asked.map_err(failed)? {
+            let was_requested = leader::request_finish(&objects, key, when).await.map_err(failed)?;
+            if !was_requested {
                 return Err(no_rotation());
             }
         }
         Action::Undo => {
-            let undone = leader::undo(&objects, key).await;
-            if !undone.map_err(failed)? {
+            let was_undone = leader::undo(&objects, key).await.map_err(failed)?;
+            if !was_undone {
                 return Err(no_rotation());
             }
         }

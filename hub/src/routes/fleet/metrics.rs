@@ -48,17 +48,18 @@ const TIMES: [(Family, &str); 3] = [
 /// Serves the Prometheus metrics. If the catalog cannot be queried, the remaining metrics of the fleet are left out.
 pub(crate) async fn scrape(State(state): State<RoutesState>) -> Response {
     let sources = &state.metrics;
-    let leaf = sources.own.credentials.current().bundle.verified(state.issuer.keys.trust_domain());
-    let status = tokio::fs::read_to_string("/proc/self/status").await.unwrap_or_default();
-    let mut scrape = Scrape::of_process(sources.started, leaf.ok().map(|leaf| leaf.not_after), &status);
+    let certificate = sources.own.credentials.current().bundle.verified(state.issuer.keys.trust_domain());
+    let process_status = tokio::fs::read_to_string("/proc/self/status").await.unwrap_or_default();
+    let mut scrape =
+        Scrape::of_process(sources.started, certificate.ok().map(|certificate| certificate.not_after), &process_status);
     scrape.disk(sources.own.disk().await.as_ref());
     own(&state, &mut scrape).await;
     sources.requests.write(&mut scrape);
-    let read = fleet(&sources.catalog, &mut scrape).await;
-    if let Err(error) = &read {
+    let fleet_result = fleet(&sources.catalog, &mut scrape).await;
+    if let Err(error) = &fleet_result {
         tracing::warn!(error = error as &dyn std::error::Error, "fleet metrics are missing from a scrape");
     }
-    scrape.sample(&families::CATALOG_UP, &[], u8::from(read.is_ok()));
+    scrape.sample(&families::CATALOG_UP, &[], u8::from(fleet_result.is_ok()));
     ([(http::header::CONTENT_TYPE, CONTENT_TYPE)], scrape.into_text()).into_response()
 }
 

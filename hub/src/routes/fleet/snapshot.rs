@@ -42,18 +42,18 @@ struct SaveRequest {
 /// The body is `{"derivation": {…}, "key": KEY}`. With `"stale": true`, the hub saves its own replica and needs no
 /// majority.
 pub(crate) async fn save(State(state): State<RoutesState>, body: Bytes) -> Result<Response, ApiError> {
-    let bad = |what: &str| ApiError::BadRequest(what.to_owned());
+    let bad_request = |message: &str| ApiError::BadRequest(message.to_owned());
     if body.len() > MAX_BODY {
         return Err(ApiError::TooLarge { limit: MAX_BODY });
     }
     // Do not echo the parse error: it may contain the key.
     let request: SaveRequest =
-        serde_json::from_slice(&body).map_err(|_| bad("expected {\"derivation\": {…}, \"key\": KEY}"))?;
-    let text = Zeroizing::new(request.key);
-    request.derivation.check().map_err(|error| bad(&error.to_string()))?;
-    let key = STANDARD.decode(text.as_bytes()).map(Zeroizing::new).ok();
-    let key = key.and_then(|key| <[u8; KEY_BYTES]>::try_from(key.as_slice()).ok()).map(Zeroizing::new);
-    let key = key.ok_or_else(|| bad("key: must be 32 bytes in base64"))?;
+        serde_json::from_slice(&body).map_err(|_| bad_request("expected {\"derivation\": {…}, \"key\": KEY}"))?;
+    let key_base64 = Zeroizing::new(request.key);
+    request.derivation.check().map_err(|error| bad_request(&error.to_string()))?;
+    let key_bytes = STANDARD.decode(key_base64.as_bytes()).map(Zeroizing::new).ok();
+    let key = key_bytes.and_then(|bytes| <[u8; KEY_BYTES]>::try_from(bytes.as_slice()).ok()).map(Zeroizing::new);
+    let key = key.ok_or_else(|| bad_request("key: must be 32 bytes in base64"))?;
     let consistency = if request.stale { Consistency::Stale } else { Consistency::Linearizable };
     let chunks = state.saver.begin(request.derivation, key, consistency).await.map_err(refused)?;
     Ok(([(CONTENT_TYPE, MEDIA_TYPE)], Body::from_stream(ReceiverStream::new(chunks))).into_response())

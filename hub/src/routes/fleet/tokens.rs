@@ -40,21 +40,21 @@ pub(crate) async fn create(
     })?;
     if request.hub {
         // A hub receives the fleet's keys, so hub tokens need a separate permission.
-        let on = ActionTarget::Resource {
+        let hub_tokens = ActionTarget::Resource {
             group: FLUVIAL_GROUP,
             resource: "tokens",
             subresource: "hub",
             namespace: "",
             name: "",
         };
-        allowed(&extensions, Verb::Create, on, None)?;
+        allowed(&extensions, Verb::Create, hub_tokens, None)?;
     }
     let origin = Origin::of(&extensions);
-    let act = AuditAction::of_fleet("create", "jointokens", "");
-    let objects = state.objects.recorded(&origin, act, 201, &state.issuer.clock);
+    let action = AuditAction::of_fleet("create", "jointokens", "");
+    let objects = state.objects.recorded(&origin, action, 201, &state.issuer.clock);
     let pin = state.issuer.keys.trust().issuing.spki_pin();
-    let minted = mint(&objects, &state.issuer.clock, pin, &request).await.map_err(refused)?;
-    let token = minted.text.expose_secret();
+    let new_token = mint(&objects, &state.issuer.clock, pin, &request).await.map_err(refused)?;
+    let token = new_token.text.expose_secret();
     let url = format!("https://{}", state.advertise);
     let command = if request.hub {
         format!("fluvial hub join --hub {url} --token {token} --data-dir fluvial-hub --listen HOST:PORT")
@@ -63,7 +63,7 @@ pub(crate) async fn create(
     } else {
         format!("fluvial member join --hub {url} --token {token} --data-dir fluvial-{}", request.cluster)
     };
-    let answer = json!({ "token": token, "command": command, "expiresAt": minted.expires_at });
+    let answer = json!({ "token": token, "command": command, "expiresAt": new_token.expires_at });
     Ok((StatusCode::CREATED, axum::Json(answer)).into_response())
 }
 

@@ -65,9 +65,10 @@ impl Api {
             return Err(ApiError::Refused { code: head.status, reason, message });
         }
         // As in Kubernetes, each warning is a header of the form `299 - "text"`.
-        let quoted = head.headers.get_all(WARNING).iter().filter_map(|value| value.as_bytes().strip_prefix(b"299 - "));
+        let quoted_warnings =
+            head.headers.get_all(WARNING).iter().filter_map(|value| value.as_bytes().strip_prefix(b"299 - "));
         let mut warnings = self.warnings.locked();
-        for warning in quoted.filter_map(|text| serde_json::from_slice::<String>(text).ok()) {
+        for warning in quoted_warnings.filter_map(|text| serde_json::from_slice::<String>(text).ok()) {
             if !warnings.contains(&warning) {
                 warnings.push(warning);
             }

@@ -32,18 +32,24 @@ struct Write<'a> {
 }
 
 impl<'a> Write<'a> {
-    /// The write that creates `planned`, or patches the stored object `known` to match it. `None` if neither the object
+    /// The write that creates `planned_object`, or patches `stored_object` to match it. `None` if neither the object
     /// nor its Secret changes.
-    fn of<R: Resource>(planned: &R, known: Option<&R>, plan: &'a Plan) -> Result<Option<Self>, ApiError> {
-        let meta = planned.meta();
+    fn of<R: Resource>(
+        planned_object: &R,
+        stored_object: Option<&R>,
+        plan: &'a Plan,
+    ) -> Result<Option<Self>, ApiError> {
+        let meta = planned_object.meta();
         let owner = format!("{}.{}", R::INFO.singular, meta.name);
         let secret = plan.resolved.secrets.iter().find(|secret| secret.owner == owner);
-        if secret.is_none() && known.is_some_and(|known| known.meta().generation == meta.generation) {
+        if secret.is_none()
+            && stored_object.is_some_and(|stored_object| stored_object.meta().generation == meta.generation)
+        {
             return Ok(None);
         }
-        let mut object = planned.to_value().map_err(internal)?;
-        if let Some(known) = known {
-            object = merge_patch(&known.to_value().map_err(internal)?, &object);
+        let mut object = planned_object.to_value().map_err(internal)?;
+        if let Some(stored_object) = stored_object {
+            object = merge_patch(&stored_object.to_value().map_err(internal)?, &object);
         }
         // Send only the fields that a user may set: the name, labels, annotations and spec.
         let annotations = object["metadata"]["annotations"].take();
@@ -54,7 +60,7 @@ impl<'a> Write<'a> {
         let object = json!({
             "apiVersion": R::INFO.api_version(), "kind": R::INFO.kind, "metadata": metadata, "spec": object["spec"],
         });
-        Ok(Some(Self { info: R::INFO, object, is_new: known.is_none(), secret }))
+        Ok(Some(Self { info: R::INFO, object, is_new: stored_object.is_none(), secret }))
     }
 
     /// Creates or patches the object. `query` is appended to the URL.
@@ -75,23 +81,24 @@ impl<'a> Write<'a> {
         let Some(secret) = self.secret else { return self.send(api, "").await.map(drop) };
 
         // Read any Secret of that name. Without values to store, a failed read counts as no Secret.
-        let all = collection(&Secret::INFO, &secret.namespace);
-        let path = format!("{all}/{}", secret.name);
-        let stored = match api.call(Method::GET, &path, None).await {
+        let secrets_path = collection(&Secret::INFO, &secret.namespace);
+        let path = format!("{secrets_path}/{}", secret.name);
+        let stored_secret = match api.call(Method::GET, &path, None).await {
             Err(error) if error.code() == StatusCode::NOT_FOUND || secret.values.0.is_empty() => None,
-            stored => Some(stored?),
+            response => Some(response?),
         };
         // `None` if there is no such Secret, and otherwise whether its label says that it belongs to this object.
-        let is_own = stored.as_ref().map(|stored| stored["metadata"]["labels"][OPTIONS_OF] == secret.owner);
+        let is_own_secret =
+            stored_secret.as_ref().map(|stored_secret| stored_secret["metadata"]["labels"][OPTIONS_OF] == secret.owner);
         // The object no longer has secret options, so delete its Secret after the write.
         if secret.values.0.is_empty() {
             self.send(api, "").await?;
-            if is_own == Some(true) {
+            if is_own_secret == Some(true) {
                 api.call(Method::DELETE, &path, None).await?;
             }
             return Ok(());
         }
-        if is_own == Some(false) {
+        if is_own_secret == Some(false) {
             return Err(ApiError::BadRequest(format!(
                 "secret \"{}\" in namespace \"{}\" conflicts with these options: delete or rename it",
                 secret.name, secret.namespace
@@ -101,20 +108,20 @@ impl<'a> Write<'a> {
         // Normally the Secret is written before its object, so that no agent gets an object without its keys. But if
         // the object is new and the Secret already exists, a concurrent command may have chosen the same name. In that
         // case create the object first, so that only the command that succeeds in creating it replaces the Secret.
-        let is_contested = self.is_new && stored.is_some();
-        let created = if is_contested { Some(self.send(api, "").await?) } else { None };
-        let mut wanted = json!({
+        let is_contested = self.is_new && stored_secret.is_some();
+        let created_owner = if is_contested { Some(self.send(api, "").await?) } else { None };
+        let mut new_secret = json!({
             "apiVersion": "v1", "kind": "Secret", "type": "Opaque", "stringData": secret.values,
             "metadata": { "name": secret.name, "labels": { OPTIONS_OF: secret.owner } },
         });
-        if let Some(stored) = stored {
-            wanted["metadata"]["resourceVersion"] = stored["metadata"]["resourceVersion"].clone();
-            api.call(Method::PUT, &path, Some(&wanted)).await?;
+        if let Some(stored_secret) = stored_secret {
+            new_secret["metadata"]["resourceVersion"] = stored_secret["metadata"]["resourceVersion"].clone();
+            api.call(Method::PUT, &path, Some(&new_secret)).await?;
         } else {
-            api.call(Method::POST, &all, Some(&wanted)).await?;
+            api.call(Method::POST, &secrets_path, Some(&new_secret)).await?;
         }
-        let owner = match created {
-            Some(created) => created,
+        let owner = match created_owner {
+            Some(object) => object,
             None => self.send(api, "").await?,
         };
 
@@ -180,29 +187,40 @@ pub(super) async fn store(state: &RoutesState, api: &Api, known: &Known, plan: &
     Ok(())
 }
 
-/// One attempt to move the record of a copy to the dataset `to`, in a single transaction. Returns false if it must be
-/// tried again.
-async fn try_handover(state: &RoutesState, api: &Api, to: &Dataset, handover: &Handover) -> Result<bool, ApiError> {
+/// One attempt to move the record of a copy to the dataset `recipient`, in a single transaction. Returns false if it
+/// must be tried again.
+async fn try_handover(
+    state: &RoutesState,
+    api: &Api,
+    recipient: &Dataset,
+    handover: &Handover,
+) -> Result<bool, ApiError> {
     let action = AuditAction::of_fleet("transfer", "datasets/copies", &handover.from);
     let objects = state.objects.recorded(&Origin::of(&api.extensions), action, 200, &state.issuer.clock);
-    let meta = &to.metadata;
+    let meta = &recipient.metadata;
     // Wait until the planner has seen the Storage, because it would drop the record of a copy in an unknown Storage.
     let is_seen = |storage: &Storage| storage.status.as_ref().is_some_and(|status| status.observed_generation > 0);
     let storage = objects.get::<Storage>("", &handover.storage, Consistency::Linearizable).await?;
     let Some(storage) = storage.filter(|stored| is_seen(&stored.object)) else { return Ok(false) };
-    let from = objects.get::<Dataset>(&meta.namespace, &handover.from, Consistency::Stale).await?;
-    let to = objects.get::<Dataset>(&meta.namespace, &meta.name, Consistency::Stale).await?;
-    let Some((from, mut to)) = from.zip(to) else { return Ok(false) };
+    let old_owner = objects.get::<Dataset>(&meta.namespace, &handover.from, Consistency::Stale).await?;
+    let new_owner = objects.get::<Dataset>(&meta.namespace, &meta.name, Consistency::Stale).await?;
+    let Some((old_owner, mut new_owner)) = old_owner.zip(new_owner) else { return Ok(false) };
     // If the copy stays in the same dataset, there is only one object to change.
-    let mut from = (handover.from != meta.name).then_some(from);
-    if !locations::hand_over(handover, from.as_mut().map(|from| &mut from.object), &mut to.object, &storage.object) {
+    let mut old_owner = (handover.from != meta.name).then_some(old_owner);
+    if !locations::hand_over(
+        handover,
+        old_owner.as_mut().map(|old_owner| &mut old_owner.object),
+        &mut new_owner.object,
+        &storage.object,
+    ) {
         return Ok(false);
     }
-    let mut txn = Txn::replace(to.object.key(), to.revision, objects.encode(&to.object)?);
-    if let Some(from) = from {
-        let second = Txn::replace(from.object.key(), from.revision, objects.encode(&from.object)?);
-        txn.compares.extend(second.compares);
-        txn.ops.extend(second.ops);
+    let mut txn = Txn::replace(new_owner.object.key(), new_owner.revision, objects.encode(&new_owner.object)?);
+    if let Some(old_owner) = old_owner {
+        let old_owner_txn =
+            Txn::replace(old_owner.object.key(), old_owner.revision, objects.encode(&old_owner.object)?);
+        txn.compares.extend(old_owner_txn.compares);
+        txn.ops.extend(old_owner_txn.ops);
     }
     Ok(matches!(objects.txn(txn).await?, TxnOutcome::Committed { .. }))
 }

@@ -48,15 +48,16 @@ enum Depth {
 /// The DataMigrate that the request's `sync` describes, if any. Its mode defaults to sync, and its version comes from a
 /// source of the form `NAME@VERSION`.
 fn operation(request: &LocationRequest) -> Result<Option<DataMigrate>, ApiError> {
-    let Some(given) = &request.sync else { return Ok(None) };
+    let Some(sync_json) = &request.sync else { return Ok(None) };
     let refuse = |why: &str| ApiError::BadRequest(format!("`sync` {why}"));
-    let decoded = DataMigrate::from_value(given).map_err(|error| refuse(&format!("must be a DataMigrate: {error}")))?;
-    let mut operation = DataMigrate { metadata: decoded.metadata, ..DataMigrate::new("", "", decoded.spec) };
+    let decoded_sync =
+        DataMigrate::from_value(sync_json).map_err(|error| refuse(&format!("must be a DataMigrate: {error}")))?;
+    let mut operation = DataMigrate { metadata: decoded_sync.metadata, ..DataMigrate::new("", "", decoded_sync.spec) };
     let [source] = &request.sources[..] else { return Err(refuse("needs exactly one source")) };
     match operation.spec.mode {
         MigrateMode::Sync | MigrateMode::Verify => {}
         // The request names no mode, so replace the DataMigrate's own default.
-        _ if given["spec"]["mode"].is_null() => operation.spec.mode = MigrateMode::Sync,
+        _ if sync_json["spec"]["mode"].is_null() => operation.spec.mode = MigrateMode::Sync,
         _ => return Err(refuse("must have the mode sync or verify")),
     }
     if !source.contains("://")
@@ -84,21 +85,21 @@ impl Command {
         caller.annotations.insert(TRUSTED.to_owned(), is_administrator.to_string());
 
         // Sort the sources and targets into names of objects, and URIs without duplicates.
-        let mut names = [Vec::new(), Vec::new()];
-        let mut located = Vec::new();
-        for ((side, texts), names) in
-            [(Side::Source, &request.sources), (Side::Target, &request.targets)].into_iter().zip(&mut names)
+        let mut names_by_side = [Vec::new(), Vec::new()];
+        let mut uris_with_sides = Vec::new();
+        for ((side, texts), side_names) in
+            [(Side::Source, &request.sources), (Side::Target, &request.targets)].into_iter().zip(&mut names_by_side)
         {
             for text in texts {
                 if !text.contains("://") {
-                    names.push(Argument::Name(text.clone()));
+                    side_names.push(Argument::Name(text.clone()));
                     continue;
                 }
                 let location = (side, Uri::parse(text).map_err(|error| ApiError::BadRequest(error.to_string()))?);
-                if !located.contains(&location) {
-                    located.push(location);
+                if !uris_with_sides.contains(&location) {
+                    uris_with_sides.push(location);
                 }
-                if located.len() > MAX_LOCATIONS {
+                if uris_with_sides.len() > MAX_LOCATIONS {
                     return Err(ApiError::BadRequest(format!(
                         "a command takes at most {MAX_LOCATIONS} folders and URIs"
                     )));
@@ -108,29 +109,30 @@ impl Command {
 
         // Load what the hub knows about the URIs. The fleet is the caller's own if the caller is an administrator, and
         // `fluvial up` runs one of its clusters on the caller's machine.
-        let uris: Vec<Uri> = located.iter().map(|(_, uri)| uri.clone()).collect();
-        let known = Box::pin(known::load(state, api, namespace, &request, &uris)).await?;
-        let is_own = |cluster: &Cluster| cluster.has_local_identity() && cluster.machine() == Some(&request.machine);
-        let is_own_fleet = is_administrator && known.clusters.values().any(is_own);
-        let ends = access::ends(&request, &located, is_own_fleet).map_err(ApiError::BadRequest)?;
+        let uris: Vec<Uri> = uris_with_sides.iter().map(|(_, uri)| uri.clone()).collect();
+        let known_objects = Box::pin(known::load(state, api, namespace, &request, &uris)).await?;
+        let is_callers_cluster =
+            |cluster: &Cluster| cluster.has_local_identity() && cluster.machine() == Some(&request.machine);
+        let is_own_fleet = is_administrator && known_objects.clusters.values().any(is_callers_cluster);
+        let ends = access::ends(&request, &uris_with_sides, is_own_fleet).map_err(ApiError::BadRequest)?;
         let may_register_storages = api.authorize(Verb::Create, &Storage::INFO, "", "").is_ok();
-        let [sources, targets] = names;
+        let [sources, targets] = names_by_side;
         let mut command =
             Self { request, caller, operation, sources, targets, warnings, is_own_fleet, may_register_storages };
 
         // If this may repeat an earlier command, resolve only the servers' settings. Probe after all if it does not.
-        if locations::may_be_repeat(&command.inputs(&known), &ends) {
-            let named = [command.sources.clone(), command.targets.clone()];
-            Box::pin(command.locate_all(state, api, &known, ends.clone(), Depth::Settings)).await?;
-            if locations::is_repeat(&command.inputs(&known)) {
+        if locations::may_be_repeat(&command.inputs(&known_objects), &ends) {
+            let name_arguments = [command.sources.clone(), command.targets.clone()];
+            Box::pin(command.locate_all(state, api, &known_objects, ends.clone(), Depth::Settings)).await?;
+            if locations::is_repeat(&command.inputs(&known_objects)) {
                 if let Some(operation) = &mut command.operation {
                     operation.metadata.annotations.insert(UNTRIED.to_owned(), "true".to_owned());
                 }
                 return Ok(command);
             }
-            [command.sources, command.targets] = named;
+            [command.sources, command.targets] = name_arguments;
         }
-        Box::pin(command.locate_all(state, api, &known, ends, Depth::Probe)).await?;
+        Box::pin(command.locate_all(state, api, &known_objects, ends, Depth::Probe)).await?;
         Ok(command)
     }
 
@@ -203,7 +205,7 @@ impl Command {
         &self,
         state: &RoutesState,
         api: &Api,
-        known: &Known,
+        known_objects: &Known,
         end: End,
         depth: Depth,
     ) -> Result<Location, ApiError> {
@@ -211,10 +213,10 @@ impl Command {
             writes: end.side == Side::Target && !self.request.dry_run,
             deletes: self.operation.as_ref().is_none_or(|operation| !operation.spec.no_delete),
         };
-        let mut first = None;
-        for cluster in self.clusters(known, &end.uri) {
+        let mut first_failure = None;
+        for cluster in self.clusters(known_objects, &end.uri) {
             let mut location = Location { end: end.clone(), cluster, probed: Probed::default() };
-            if !self.only_reads() && !locations::needs_probe(&self.inputs(known), &location) {
+            if !self.only_reads() && !locations::needs_probe(&self.inputs(known_objects), &location) {
                 return Ok(location);
             }
             location.probed = match self.admit(api, &location).await {
@@ -232,9 +234,9 @@ impl Command {
             if location.probed.problem.is_none() || self.is_own_fleet {
                 return Ok(location);
             }
-            first.get_or_insert(location);
+            first_failure.get_or_insert(location);
         }
-        first.ok_or_else(|| {
+        first_failure.ok_or_else(|| {
             ApiError::BadRequest(if end.uri.is_folder() {
                 format!(
                     "no agent that you may use runs on this machine, so none can open {}. For a folder on another \

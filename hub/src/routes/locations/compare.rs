@@ -36,8 +36,8 @@ pub(super) async fn run(
         secrets.extend(value.map(|value| (Endpoint::secret_id(reference), value)));
     }
     let inspection = Inspection::Compare { source: source.endpoint, target: target.endpoint };
-    let found: Comparison = inspect(state, cluster, inspection, secrets).await?;
-    let report_path = report::path_of(state, &asker.namespace, &found.report)?;
-    answer.comparison = Some(Comparison { report_path, ..found });
+    let comparison: Comparison = inspect(state, cluster, inspection, secrets).await?;
+    let report_path = report::path_of(state, &asker.namespace, &comparison.report)?;
+    answer.comparison = Some(Comparison { report_path, ..comparison });
     Ok(())
 }

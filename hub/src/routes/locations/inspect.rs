@@ -73,16 +73,16 @@ pub(super) async fn inspect<T: DeserializeOwned>(
     let id = fresh_uid();
     let _stop = StopOnDrop { state, cluster, id: &id };
     // Send the whole inspection until the agent has accepted it. After that, its id is enough.
-    let poll = Inspect { id: id.clone(), ..Inspect::default() };
-    let mut request = Inspect { inspection: json!(inspection).to_string().into(), secrets, ..poll.clone() };
-    let started = Instant::now();
-    let mut answered = started;
+    let poll_request = Inspect { id: id.clone(), ..Inspect::default() };
+    let mut request = Inspect { inspection: json!(inspection).to_string().into(), secrets, ..poll_request.clone() };
+    let started_at = Instant::now();
+    let mut last_answer_at = started_at;
     loop {
         match Box::pin(ask(state, cluster, Question::Inspect(request.clone()))).await {
             // An empty reply means that the inspection is still running.
             Ok(data) if data.is_empty() => {
-                request = poll.clone();
-                answered = Instant::now();
+                request = poll_request.clone();
+                last_answer_at = Instant::now();
             }
             Ok(data) => {
                 let result = serde_json::from_slice::<Result<T, Problem>>(&data);
@@ -91,12 +91,12 @@ pub(super) async fn inspect<T: DeserializeOwned>(
             Err(AgentRequestError::Problem { problem, .. }) if problem.reason == Reason::Unsupported => {
                 return Err(InspectError::TooOld { cluster: cluster.to_owned() });
             }
-            Err(_) if answered.elapsed() < PATIENCE => {}
+            Err(_) if last_answer_at.elapsed() < PATIENCE => {}
             Err(AgentRequestError::Problem { problem, .. }) => return Err(no_result(problem.message)),
             Err(AgentRequestError::Ask { status, .. }) => return Err(no_result(status.message().to_owned())),
             Err(AgentRequestError::NoAgent) => return Err(no_result("it is not connected".to_owned())),
         }
         // Pause for a tenth of the time so far, so that long inspections are polled less often.
-        tokio::time::sleep((started.elapsed() / 10).clamp(MIN_PAUSE, MAX_PAUSE)).await;
+        tokio::time::sleep((started_at.elapsed() / 10).clamp(MIN_PAUSE, MAX_PAUSE)).await;
     }
 }

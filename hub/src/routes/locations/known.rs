@@ -61,13 +61,14 @@ fn by_name<R: Resource>(objects: Vec<R>) -> BTreeMap<String, R> {
 fn datasets_near(namespace: &str, uri: &Uri) -> String {
     // Compare both URIs without their scheme, and with one trailing slash. They are near if one is a prefix of the
     // other.
-    let own = sql_literal(&format!("{}{}/", uri.authority(), uri.path().trim_end_matches('/')));
-    let other = "rtrim(substr(uri, instr(uri, '://') + 3), '/') || '/'";
+    let given_sql = sql_literal(&format!("{}{}/", uri.authority(), uri.path().trim_end_matches('/')));
+    let row_sql = "rtrim(substr(uri, instr(uri, '://') + 3), '/') || '/'";
     let namespace = sql_literal(namespace);
-    let is_near = format!("namespace = {namespace} and (instr({own}, {other}) = 1 or instr({other}, {own}) = 1)");
+    let near_sql =
+        format!("namespace = {namespace} and (instr({given_sql}, {row_sql}) = 1 or instr({row_sql}, {given_sql}) = 1)");
     format!(
         "select name from datasets where namespace = {namespace} and instr(name, {}) = 1 \
-         union select dataset from sources where {is_near} union select dataset from homes where {is_near}",
+         union select dataset from sources where {near_sql} union select dataset from homes where {near_sql}",
         sql_literal(&first_name(uri))
     )
 }
@@ -87,8 +88,8 @@ async fn active_operations(state: &RoutesState, namespace: &str) -> Result<Vec<D
     let mut operations = Vec::new();
     let mut seen_targets = BTreeSet::new();
     for row in rows(state, sql).await? {
-        let is_own = row.namespace == namespace;
-        if !is_own && seen_targets.contains(&row.target) {
+        let is_in_namespace = row.namespace == namespace;
+        if !is_in_namespace && seen_targets.contains(&row.target) {
             continue;
         }
         let stored = state.objects.get::<DataMigrate>(&row.namespace, &row.name, Consistency::Stale).await?;
@@ -114,14 +115,14 @@ pub(super) async fn load(
 
     // Load the clusters and Storages that the caller may list, or that the namespace is granted.
     let grants = fluvial_hub_core::grants::load(objects).await?;
-    let sees_all = |info| api.authorize(Verb::List, info, "", "").is_ok();
-    let sees_clusters = sees_all(&Cluster::INFO);
-    let sees_storages = sees_all(&Storage::INFO);
-    let has_cluster = |cluster: &Cluster| sees_clusters || grants.allows_cluster(namespace, &cluster.metadata.name);
-    let has_storage = |storage: &Storage| sees_storages || grants.allows_storage(namespace, &storage.metadata.name);
+    let may_list = |info| api.authorize(Verb::List, info, "", "").is_ok();
+    let sees_clusters = may_list(&Cluster::INFO);
+    let sees_storages = may_list(&Storage::INFO);
+    let shows_cluster = |cluster: &Cluster| sees_clusters || grants.allows_cluster(namespace, &cluster.metadata.name);
+    let shows_storage = |storage: &Storage| sees_storages || grants.allows_storage(namespace, &storage.metadata.name);
     let mut known = Known {
-        clusters: by_name(select(objects, &Cluster::INFO.prefix(), has_cluster).await?),
-        storages: by_name(select(objects, &Storage::INFO.prefix(), has_storage).await?),
+        clusters: by_name(select(objects, &Cluster::INFO.prefix(), shows_cluster).await?),
+        storages: by_name(select(objects, &Storage::INFO.prefix(), shows_storage).await?),
         rules: select(objects, &CopyRule::INFO.prefix(), |_| true).await?,
         operations,
         ..Known::default()
@@ -131,34 +132,38 @@ pub(super) async fn load(
     let is_near = |storage: &&Storage| {
         Uri::parse(&storage.spec.uri).is_ok_and(|root| uris.iter().any(|uri| root.contains(uri) || uri.contains(&root)))
     };
-    let named = request.sources.iter().filter(|source| !source.contains("://"));
-    let mut names: BTreeSet<String> = named.map(|source| split_reference(source).0.to_owned()).collect();
-    let mut near = Vec::new();
+    let named_sources = request.sources.iter().filter(|source| !source.contains("://"));
+    let mut dataset_names: BTreeSet<String> =
+        named_sources.map(|source| split_reference(source).0.to_owned()).collect();
+    let mut nearby_storages = Vec::new();
     for storage in known.storages.values().filter(is_near) {
         let meta = &storage.metadata;
         let writers = known.operations.iter().filter(|operation| operation.targets().any(|name| name == meta.name));
-        let written =
+        let written_datasets =
             writers.filter_map(DataMigrate::dataset).filter(|(dataset_namespace, _)| *dataset_namespace == namespace);
-        names.extend(written.map(|(_, name)| name.to_owned()));
-        near.push(storage);
+        dataset_names.extend(written_datasets.map(|(_, name)| name.to_owned()));
+        nearby_storages.push(storage);
     }
 
     // Read the secret options of those Storages, and count their copies.
-    for storage in &near {
+    for storage in &nearby_storages {
         let values = secrets(objects, api, &storage.metadata, &storage.spec.encrypt_options).await?;
         known.secrets.insert(storage.metadata.uid.clone(), values);
     }
-    if !near.is_empty() {
-        let near = near.iter().map(|storage| sql_literal(&storage.metadata.name)).collect::<Vec<_>>().join(", ");
-        let sql = format!("select storage as name, count(*) as copies from homes where storage in ({near}) group by 1");
+    if !nearby_storages.is_empty() {
+        let storage_names =
+            nearby_storages.iter().map(|storage| sql_literal(&storage.metadata.name)).collect::<Vec<_>>().join(", ");
+        let sql = format!(
+            "select storage as name, count(*) as copies from homes where storage in ({storage_names}) group by 1"
+        );
         known.copies = rows(state, &sql).await?.into_iter().map(|row| (row.name, row.copies)).collect();
     }
 
     // Add the datasets near the URIs, and read all collected datasets with their secret options.
     for uri in uris {
-        names.extend(rows(state, &datasets_near(namespace, uri)).await?.into_iter().map(|row| row.name));
+        dataset_names.extend(rows(state, &datasets_near(namespace, uri)).await?.into_iter().map(|row| row.name));
     }
-    for name in &names {
+    for name in &dataset_names {
         let Some(stored) = objects.get::<Dataset>(namespace, name, Consistency::Stale).await? else { continue };
         let dataset = stored.object;
         if let [mount] = &dataset.spec.mounts[..] {
@@ -168,20 +173,31 @@ pub(super) async fn load(
         known.datasets.insert(name.clone(), dataset);
     }
 
-    // Find out which of these datasets a Placement or a mount uses.
-    let is_placed = |placement: &Placement| {
+    mark_in_use(objects, namespace, &dataset_names, &mut known).await?;
+    Ok(known)
+}
+
+/// Adds to `known.in_use` those of `known.datasets` that a Placement selects, and those of `dataset_names` that a mount
+/// uses.
+async fn mark_in_use(
+    objects: &Objects,
+    namespace: &str,
+    dataset_names: &BTreeSet<String>,
+    known: &mut Known,
+) -> Result<(), ApiError> {
+    let selects_known_dataset = |placement: &Placement| {
         known.datasets.values().any(|dataset| placement.spec.datasets.includes(&dataset.metadata))
     };
-    let is_mounted = |mount: &DatasetMount| names.contains(&mount.spec.dataset);
-    let placements = select(objects, &Placement::INFO.namespace_prefix(namespace), is_placed).await?;
-    let mounts = select(objects, &DatasetMount::INFO.namespace_prefix(namespace), is_mounted).await?;
-    let placed = known
+    let mounts_named_dataset = |mount: &DatasetMount| dataset_names.contains(&mount.spec.dataset);
+    let placements = select(objects, &Placement::INFO.namespace_prefix(namespace), selects_known_dataset).await?;
+    let mounts = select(objects, &DatasetMount::INFO.namespace_prefix(namespace), mounts_named_dataset).await?;
+    let placed_datasets = known
         .datasets
         .values()
         .filter(|dataset| placements.iter().any(|placement| placement.spec.datasets.includes(&dataset.metadata)));
-    known.in_use.extend(placed.map(|dataset| dataset.metadata.name.clone()));
+    known.in_use.extend(placed_datasets.map(|dataset| dataset.metadata.name.clone()));
     known.in_use.extend(mounts.into_iter().map(|mount| mount.spec.dataset));
-    Ok(known)
+    Ok(())
 }
 
 /// The values of an object's secret options. Secrets that the caller may not read are left out, because the caller
@@ -196,8 +212,9 @@ async fn secrets(
     for option in options {
         let secret = &option.value_from.secret_key_ref;
         // A namespaced owner can use only its own namespace's Secrets. A Storage has none, so its reference names one.
-        let named = if secret.namespace.is_empty() { DEFAULT_NAMESPACE } else { secret.namespace.as_str() };
-        let namespace = if owner.namespace.is_empty() { named } else { owner.namespace.as_str() };
+        let referenced_namespace =
+            if secret.namespace.is_empty() { DEFAULT_NAMESPACE } else { secret.namespace.as_str() };
+        let namespace = if owner.namespace.is_empty() { referenced_namespace } else { owner.namespace.as_str() };
         if secret.cluster.is_empty()
             && api.authorize(Verb::Get, &Secret::INFO, namespace, &secret.name).is_ok()
             && let Some(value) = objects.secret_value(namespace, &secret.name, &secret.key).await?

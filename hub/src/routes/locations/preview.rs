@@ -41,13 +41,13 @@ pub(super) async fn sync(
     answer: &mut LocationAnswer,
 ) -> Result<(), ApiError> {
     let namespace = operation.metadata.namespace.clone();
-    let targets: Vec<_> =
+    let target_places: Vec<_> =
         resolved.storages.iter().filter_map(|(storage, _)| Place::new(&storage.spec.uri, "")).collect();
-    let mut run = DryRun::new(state, &namespace, &resolved.secrets, &targets).await?;
+    let mut dry_run = DryRun::new(state, &namespace, &resolved.secrets, &target_places).await?;
     for dataset in &resolved.datasets {
-        run.preview.put_dataset(dataset).await?;
+        dry_run.preview.put_dataset(dataset).await?;
     }
-    resolved.storages.iter().try_for_each(|(storage, _)| run.preview.put(storage))?;
+    resolved.storages.iter().try_for_each(|(storage, _)| dry_run.preview.put(storage))?;
     clock::begin(&mut operation.metadata, state.issuer.clock.now());
     "dry-run".clone_into(&mut operation.metadata.name);
     // A recurring sync is previewed as a single run, so remove its schedule and trigger.
@@ -57,19 +57,19 @@ pub(super) async fn sync(
     common.schedule.clear();
     common.trigger = None;
     operation.status = None;
-    run.preview.put(&operation)?;
+    dry_run.preview.put(&operation)?;
 
     // A sync to several targets has one child operation for each, whose status is reported too.
-    let ended = Box::pin(run.drive(&operation)).await?;
-    let targets = ended.status.as_ref().map_or(&[][..], |status| &status.targets);
+    let ended_operation = Box::pin(dry_run.drive(&operation)).await?;
+    let targets = ended_operation.status.as_ref().map_or(&[][..], |status| &status.targets);
     for target in targets {
         if let Some(name) = &target.operation {
-            let part = run.get(name).await?;
-            let shown = run.show(&part, answer)?;
-            answer.parts.push(shown);
+            let part = dry_run.get(name).await?;
+            let shown_part = dry_run.show(&part, answer)?;
+            answer.parts.push(shown_part);
         }
     }
-    answer.sync = Some(run.show(&ended, answer)?);
+    answer.sync = Some(dry_run.show(&ended_operation, answer)?);
     Ok(())
 }
 
@@ -111,24 +111,25 @@ impl<'a> DryRun<'a> {
         // In each round, have agents estimate the assigned passes. If nothing is assigned, the operation may be waiting
         // for a scan of its dataset.
         for _ in 0..ROUNDS_PER_TARGET * (1 + operation.spec.to.storages.len()) {
-            let assigned = self.preview.plan_operations().await?;
-            if !assigned.is_empty() {
-                let passes = assigned.iter().filter(|(_, work)| !matches!(work, Work::Serve(_)));
-                let passes: Vec<_> = passes.map(|(cluster, work)| self.estimate(cluster, work, &assigned)).collect();
-                futures::future::try_join_all(passes).await?;
+            let assignments = self.preview.plan_operations().await?;
+            if !assignments.is_empty() {
+                let passes = assignments.iter().filter(|(_, work)| !matches!(work, Work::Serve(_)));
+                let estimates: Vec<_> =
+                    passes.map(|(cluster, work)| self.estimate(cluster, work, &assignments)).collect();
+                futures::future::try_join_all(estimates).await?;
             } else if may_scan && !self.get::<DataMigrate>(name).await?.phase().is_final() {
                 may_scan = Box::pin(self.scan(operation.dataset().unwrap_or_default().1)).await?;
             } else {
                 break;
             }
         }
-        let mut ended = Box::new(self.get::<DataMigrate>(name).await?);
-        let status = &mut ended.status.get_or_insert_default().operation;
+        let mut ended_operation = Box::new(self.get::<DataMigrate>(name).await?);
+        let status = &mut ended_operation.status.get_or_insert_default().operation;
         if !status.phase.is_final() {
             let message = format!("it could not begin now: {}", status.message);
             status.finish(OperationPhase::Failed, Reason::Refused, &message, self.state.issuer.clock.now());
         }
-        Ok(ended)
+        Ok(ended_operation)
     }
 
     /// Has an agent run each scan that the dataset needs. Returns true if at least one scan ran and the last one
@@ -171,11 +172,11 @@ impl<'a> DryRun<'a> {
         let endpoints: Vec<Endpoint> = work.endpoints().chain(nearby_places).cloned().collect();
         let mut secrets = reads::secrets(&self.state.objects, &endpoints).await?;
         for reference in endpoints.iter().flat_map(Endpoint::hub_secrets) {
-            let planned = self
+            let planned_secret = self
                 .secrets
                 .iter()
                 .find(|secret| secret.namespace == reference.namespace && secret.name == reference.name);
-            if let Some(value) = planned.and_then(|secret| secret.values.0.get(&reference.key)) {
+            if let Some(value) = planned_secret.and_then(|secret| secret.values.0.get(&reference.key)) {
                 secrets.insert(Endpoint::secret_id(reference), value.clone());
             }
         }

@@ -52,9 +52,9 @@ pub(super) async fn as_source(
     let sources = vec![(*prepared.endpoint).clone()];
     // Lend the agent's cloud identity if an IdentityGrant allows it.
     if prepared.endpoint.identity.is_some() {
-        let stored = state.objects.list::<IdentityGrant>(Consistency::Linearizable).await?;
-        let stored = stored.iter().map(|stored| &stored.object);
-        let mut loans = lending::loans(stored, [].into_iter(), [].into_iter(), clusters.values());
+        let stored_grants = state.objects.list::<IdentityGrant>(Consistency::Linearizable).await?;
+        let identity_grants = stored_grants.iter().map(|stored| &stored.object);
+        let mut loans = lending::loans(identity_grants, [].into_iter(), [].into_iter(), clusters.values());
         loans.grants.extend(probed::automatic_grant(asker, &sources, clusters.values()));
         lending::lend(&loans, cluster, &mut prepared.endpoint);
     }

@@ -36,14 +36,14 @@ pub(super) async fn plan(
     resolved: &Resolved,
     answer: &mut LocationAnswer,
 ) -> Result<(), ApiError> {
-    let admitted = write(api, namespace, request, resolved, "?dryRun=All", answer).await?;
-    let rule = Box::new(CopyRule::from_value(&admitted).map_err(internal)?);
+    let admitted_rule = write(api, namespace, request, resolved, "?dryRun=All", answer).await?;
+    let rule = Box::new(CopyRule::from_value(&admitted_rule).map_err(internal)?);
     // The plan names datasets. A caller who may not list them gets no plan, and so cannot ask for a dry run.
-    let may_see_plan = api.authorize(Verb::List, &Dataset::INFO, namespace, "");
-    if !request.dry_run && may_see_plan.is_err() {
+    let plan_permission = api.authorize(Verb::List, &Dataset::INFO, namespace, "");
+    if !request.dry_run && plan_permission.is_err() {
         return Ok(());
     }
-    may_see_plan?;
+    plan_permission?;
     // Only a dry run takes the time to scan the datasets first.
     let mut datasets = resolved.datasets.clone();
     if request.dry_run {
@@ -57,11 +57,11 @@ pub(super) async fn plan(
     let storages = resolved.storages.iter().map(|(storage, _)| storage.clone()).collect();
     answer.rule_plan = Some(Box::pin(rule_plan::plan(state, &rule, datasets, storages)).await?);
     // A real command waits only briefly for this check, because the rule's first syncs repeat it.
-    let compared = Box::pin(check_first_syncs(state, request, resolved, &rule));
+    let target_check = Box::pin(check_first_syncs(state, request, resolved, &rule));
     if request.dry_run {
-        compared.await
+        target_check.await
     } else {
-        tokio::time::timeout(COMPARISON_TIMEOUT, compared).await.unwrap_or(Ok(()))
+        tokio::time::timeout(COMPARISON_TIMEOUT, target_check).await.unwrap_or(Ok(()))
     }
 }
 
@@ -122,33 +122,34 @@ async fn write(
     query: &str,
     answer: &mut LocationAnswer,
 ) -> Result<Value, ApiError> {
-    let given = request.rule.as_ref().unwrap_or(&Value::Null);
-    let change = RuleChange::deserialize(&given["spec"])
+    let rule_json = request.rule.as_ref().unwrap_or(&Value::Null);
+    let change = RuleChange::deserialize(&rule_json["spec"])
         .map_err(|error| ApiError::BadRequest(format!("rule.spec must have the fields of a CopyRule: {error}")))?;
     let change = decide::complete(change, request, resolved).map_err(refused)?;
-    let name = given["metadata"]["name"].as_str().map_or_else(|| change.default_name(), str::to_owned);
+    let name = rule_json["metadata"]["name"].as_str().map_or_else(|| change.default_name(), str::to_owned);
     if let Some(problem) = CopyRule::INFO.name_rule.problem(&name) {
         return Err(refused(format!("{name:?} cannot name a rule: {problem}")));
     }
-    let rules = collection(&CopyRule::INFO, namespace);
-    let path = format!("{rules}/{name}");
+    let rules_path = collection(&CopyRule::INFO, namespace);
+    let path = format!("{rules_path}/{name}");
     for _ in 0..ATTEMPTS {
-        let stored = match api.call(Method::GET, &path, None).await {
+        let stored_rule = match api.call(Method::GET, &path, None).await {
             Err(ApiError::Refused { code: StatusCode::NOT_FOUND, .. }) => None,
-            found => Some(found?),
+            response => Some(response?),
         };
-        let old = stored.as_ref().map(CopyRule::from_value).transpose().map_err(internal)?.map(|old| old.spec);
-        let spec = change.apply_to(old.as_ref()).map_err(refused)?;
-        outcome(old.as_ref(), &spec).clone_into(&mut answer.rule_outcome);
-        let written = if let Some(mut object) = stored {
+        let old_spec =
+            stored_rule.as_ref().map(CopyRule::from_value).transpose().map_err(internal)?.map(|rule| rule.spec);
+        let spec = change.apply_to(old_spec.as_ref()).map_err(refused)?;
+        outcome(old_spec.as_ref(), &spec).clone_into(&mut answer.rule_outcome);
+        let write_result = if let Some(mut object) = stored_rule {
             object["spec"] = json!(spec);
             api.call(Method::PUT, &format!("{path}{query}"), Some(&object)).await
         } else {
             let object = CopyRule::new(namespace, &name, spec).to_value().map_err(internal)?;
-            api.call(Method::POST, &format!("{rules}{query}"), Some(&object)).await
+            api.call(Method::POST, &format!("{rules_path}{query}"), Some(&object)).await
         };
-        if !matches!(written, Err(ApiError::Refused { code: StatusCode::CONFLICT, .. })) {
-            return written;
+        if !matches!(write_result, Err(ApiError::Refused { code: StatusCode::CONFLICT, .. })) {
+            return write_result;
         }
     }
     Err(ApiError::Unavailable { message: format!("rule \"{name}\" keeps changing"), retry_after_seconds: 1 })

@@ -54,14 +54,14 @@ pub(crate) async fn adopt(
     extensions: Extensions,
 ) -> Result<Json<Value>, ApiError> {
     let options = Options::parse(query.as_deref())?;
-    let found = state.objects.get::<Storage>("", &name, Consistency::Linearizable).await?;
-    let storage = found.ok_or_else(|| ApiError::NotFound(Subject::new(&Storage::INFO, &name)))?.object;
+    let stored_storage = state.objects.get::<Storage>("", &name, Consistency::Linearizable).await?;
+    let storage = stored_storage.ok_or_else(|| ApiError::NotFound(Subject::new(&Storage::INFO, &name)))?.object;
     // A `continue` token has the form `INVENTORY.PAGE`. Without a token, a new inventory begins.
-    let (id, number) = match options.text("continue").filter(|token| !token.is_empty()) {
+    let (inventory_id, page_number) = match options.text("continue").filter(|token| !token.is_empty()) {
         None => (fresh_uid(), 0),
         Some(token) => token
             .split_once('.')
-            .and_then(|(id, page)| Some((id.to_owned(), page.parse::<u32>().ok()?)))
+            .and_then(|(inventory_id, page_number)| Some((inventory_id.to_owned(), page_number.parse::<u32>().ok()?)))
             .ok_or_else(|| ApiError::BadRequest("`continue` must be the value in the last answer".to_owned()))?,
     };
 
@@ -72,15 +72,15 @@ pub(crate) async fn adopt(
         .into_iter()
         .map(|cluster| (cluster.metadata.name.clone(), cluster))
         .collect();
-    let page = Box::pin(inventory_page(&state, &storage, &clusters, (&id, number), dry_run)).await?;
+    let page = Box::pin(inventory_page(&state, &storage, &clusters, (&inventory_id, page_number), dry_run)).await?;
 
     // Adopt each copy of the page, unless it overlaps data that is already registered.
     let storages = state.objects.list::<Storage>(Consistency::Stale).await?;
     let storages = storages.into_iter().map(|stored| (stored.object.metadata.name.clone(), stored.object)).collect();
-    let act = AuditAction::of_fleet("adopt", "storages", &name);
+    let action = AuditAction::of_fleet("adopt", "storages", &name);
     let mut adopter = Adopter {
         occupants: occupants(&state.objects, &storage, &storages, &page.copies).await?,
-        objects: state.objects.recorded(&audit::Origin::of(&extensions), act, 200, &state.issuer.clock),
+        objects: state.objects.recorded(&audit::Origin::of(&extensions), action, 200, &state.issuer.clock),
         state: &state,
         extensions: &extensions,
         storage: &storage,
@@ -88,14 +88,14 @@ pub(crate) async fn adopt(
         clusters,
         dry_run,
     };
-    let mut copies = Vec::new();
-    for found in &page.copies {
-        let adopted = Box::pin(adopter.adopt(found)).await;
+    let mut adoptions = Vec::new();
+    for found_copy in &page.copies {
+        let outcome = Box::pin(adopter.adopt(found_copy)).await;
         // A copy that cannot be adopted is reported with its error, and does not stop the others.
-        copies.push(adopted.unwrap_or_else(|error| Adoption::skipped(found, chain(&error))));
+        adoptions.push(outcome.unwrap_or_else(|error| Adoption::skipped(found_copy, chain(&error))));
     }
-    let next = (!page.is_last).then(|| format!("{id}.{}", number.saturating_add(1)));
-    Ok(Json(json!({ "copies": copies, "continue": next })))
+    let continue_token = (!page.is_last).then(|| format!("{inventory_id}.{}", page_number.saturating_add(1)));
+    Ok(Json(json!({ "copies": adoptions, "continue": continue_token })))
 }
 
 /// Asks the Storage's agent for one page of the inventory `id`, which lists the copies that the Storage holds.
@@ -109,8 +109,10 @@ pub(crate) async fn inventory_page(
     let cluster = &storage.spec.cluster;
     let meta = &storage.metadata;
     let not_now = |message: String| ApiError::NotNow { message };
-    let needed = [features::DESCRIPTIONS.to_owned()];
-    if let Some(message) = clusters.get(cluster).and_then(|cluster| features::cluster_too_old(cluster, &needed)) {
+    let needed_features = [features::DESCRIPTIONS.to_owned()];
+    if let Some(message) =
+        clusters.get(cluster).and_then(|cluster| features::cluster_too_old(cluster, &needed_features))
+    {
         return Err(not_now(message));
     }
     let uri = Uri::parse(&storage.spec.uri).map_err(|error| ApiError::Internal { message: error.to_string() })?;
@@ -139,23 +141,26 @@ async fn occupants(
     storages: &BTreeMap<String, Storage>,
     copies: &[FoundCopy],
 ) -> Result<Vec<Occupant>, ApiError> {
-    let uris =
-        copies.iter().filter(|found| found.contents.is_ok()).filter_map(|found| adoption::uri_of(storage, found));
-    let places: Vec<_> = uris.filter_map(|uri| route::storage_endpoint(storage, uri).place("")).collect();
-    if places.is_empty() {
+    let uris = copies.iter().filter(|copy| copy.contents.is_ok()).filter_map(|copy| adoption::uri_of(storage, copy));
+    let copy_places: Vec<_> = uris.filter_map(|uri| route::storage_endpoint(storage, uri).place("")).collect();
+    if copy_places.is_empty() {
         return Ok(Vec::new());
     }
     let repositories = objects.list::<BackupRepository>(Consistency::Stale).await?;
-    let mut found: Vec<Occupant> = repositories.iter().filter_map(|stored| backup::occupant(&stored.object)).collect();
+    let mut occupants: Vec<Occupant> =
+        repositories.iter().filter_map(|stored| backup::occupant(&stored.object)).collect();
     let is_near = |occupant: &Occupant| {
-        occupant.endpoint.place("").is_some_and(|own| places.iter().any(|place| place.is_nested_with(&own)))
+        occupant
+            .endpoint
+            .place("")
+            .is_some_and(|occupant_place| copy_places.iter().any(|place| place.is_nested_with(&occupant_place)))
     };
     visit_all(&*objects.store, &Dataset::INFO.prefix(), Consistency::Linearizable, |page| {
         let datasets = page.iter().filter_map(|kv| objects.decode::<Dataset>(kv).ok());
-        found.extend(datasets.flat_map(|stored| overlaps::of_dataset(&stored.object, storages)).filter(is_near));
+        occupants.extend(datasets.flat_map(|stored| overlaps::of_dataset(&stored.object, storages)).filter(is_near));
     })
     .await?;
-    Ok(found)
+    Ok(occupants)
 }
 
 /// The state for adopting the copies of one inventory page.
@@ -179,38 +184,40 @@ impl Adopter<'_> {
 
     /// Records one found copy in its dataset, creates the dataset if needed, and retries after a conflict. The copy is
     /// then added to `occupants`, so that no later copy may overlap it.
-    async fn adopt(&mut self, found: &FoundCopy) -> Result<Adoption, ApiError> {
-        let (namespace, name) = adoption::name_of(found).unwrap_or_default();
+    async fn adopt(&mut self, found_copy: &FoundCopy) -> Result<Adoption, ApiError> {
+        let (namespace, name) = adoption::name_of(found_copy).unwrap_or_default();
         for _ in 0..ATTEMPTS {
-            let existing = self.objects.get::<Dataset>(namespace, name, Consistency::Linearizable).await?;
-            match &existing {
+            let existing_dataset = self.objects.get::<Dataset>(namespace, name, Consistency::Linearizable).await?;
+            match &existing_dataset {
                 Some(_) => self.authorize(Verb::Update, &Dataset::INFO, namespace, name)?,
-                None if found.contents.is_ok() => self.authorize(Verb::Create, &Dataset::INFO, namespace, "")?,
+                None if found_copy.contents.is_ok() => self.authorize(Verb::Create, &Dataset::INFO, namespace, "")?,
                 None => {}
             }
             let inputs = Inputs {
                 storage: self.storage,
-                existing: existing.as_ref().map(|stored| &stored.object),
+                existing: existing_dataset.as_ref().map(|stored| &stored.object),
                 occupants: &self.occupants,
                 clusters: &self.clusters,
                 now: self.state.issuer.clock.now(),
             };
-            let (adoption, dataset) = adoption::adopt(&inputs, found);
+            let (adoption, dataset) = adoption::adopt(&inputs, found_copy);
             // Without a changed dataset, there is nothing to store.
             let Some(mut dataset) = dataset else { return Ok(adoption) };
-            let txn = match &existing {
+            let txn = match &existing_dataset {
                 Some(stored) => Txn::replace(dataset.key(), stored.revision, self.objects.encode(&dataset)?),
                 None => self.admit(&mut dataset).await?,
             };
             if self.dry_run || matches!(self.objects.txn(txn).await?, TxnOutcome::Committed { .. }) {
                 // The adopted copy is the last one in the dataset's list.
-                let copy = dataset.status.as_ref().and_then(|status| status.homes.last()).map(kinds::DatasetCopy::id);
-                let places = overlaps::of_dataset(&dataset, &self.storages).into_iter();
-                self.occupants.extend(places.filter(|occupant| Some(&occupant.copy) == copy.as_ref()));
+                let adopted_copy_id =
+                    dataset.status.as_ref().and_then(|status| status.homes.last()).map(kinds::DatasetCopy::id);
+                let dataset_occupants = overlaps::of_dataset(&dataset, &self.storages).into_iter();
+                self.occupants
+                    .extend(dataset_occupants.filter(|occupant| Some(&occupant.copy) == adopted_copy_id.as_ref()));
                 return Ok(adoption);
             }
         }
-        Ok(Adoption::skipped(found, "its dataset kept changing: run the command again".to_owned()))
+        Ok(Adoption::skipped(found_copy, "its dataset kept changing: run the command again".to_owned()))
     }
 
     /// Fills in a new dataset's metadata, passes it through admission, and returns the transaction that creates it. A
@@ -219,7 +226,8 @@ impl Adopter<'_> {
         let info = &Dataset::INFO;
         let clock = &self.state.issuer.clock;
         begin(&mut dataset.metadata, clock.now());
-        let creator = self.extensions.get::<Caller>().and_then(Caller::user_info).map(|who| who.user.to_owned());
+        let creator =
+            self.extensions.get::<Caller>().and_then(Caller::user_info).map(|user_info| user_info.user.to_owned());
         dataset.metadata.annotations.extend(creator.map(|user| (CREATOR.to_owned(), user)));
         let refused = |error| admission::refused(Subject::new(info, &dataset.metadata.name), error);
         let kind = kinds::find(info.group, info.plural);
@@ -228,13 +236,13 @@ impl Adopter<'_> {
         admission::validate(kind, &object, None).map_err(refused)?;
 
         // Create the namespace if it is missing. A dry run cannot, so it skips the admission, which needs one.
-        let name = &dataset.metadata.namespace;
-        if self.objects.get::<Namespace>("", name, Consistency::Linearizable).await?.is_none() {
+        let namespace_name = &dataset.metadata.namespace;
+        if self.objects.get::<Namespace>("", namespace_name, Consistency::Linearizable).await?.is_none() {
             self.authorize(Verb::Create, &Namespace::INFO, "", "")?;
             if self.dry_run {
                 return Ok(Txn::default());
             }
-            let namespace = defaults::namespace(name, clock.as_ref());
+            let namespace = defaults::namespace(namespace_name, clock.as_ref());
             self.objects.txn(Txn::create(namespace.key(), self.objects.encode(&namespace)?)).await?;
         }
         // Even if the caller is an administrator, the dataset is not marked as trusted: a user may have chosen its
@@ -245,10 +253,11 @@ impl Adopter<'_> {
             namespace: CachedNamespace::default(),
             is_administrator,
         };
-        let admitted = admission::admit(&self.objects, kind, &mut object, None, origin).await.map_err(refused)?;
+        let admission_writes =
+            admission::admit(&self.objects, kind, &mut object, None, origin).await.map_err(refused)?;
         let mut txn = Txn::create(dataset.key(), self.objects.encode(&*dataset)?);
-        txn.compares.extend(admitted.compares);
-        txn.ops.extend(admitted.ops);
+        txn.compares.extend(admission_writes.compares);
+        txn.ops.extend(admission_writes.ops);
         Box::pin(withdraw_trust(&self.objects, self.extensions, info, (&object, None), &mut txn)).await?;
         Ok(txn)
     }

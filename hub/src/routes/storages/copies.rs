@@ -34,33 +34,35 @@ pub(crate) async fn remove(
 ) -> Result<Response, ApiError> {
     let options = Options::parse(query.as_deref())?;
     let filter = Filter { storage: options.text("storage"), cluster: options.text("cluster") };
-    let refused = |message: String| ApiError::Conflict { subject: subject(&name), message };
-    let found = state.objects.get::<Dataset>(&namespace, &name, Consistency::Linearizable).await?;
-    let Stored { object: mut dataset, revision } = found.ok_or_else(|| ApiError::NotFound(subject(&name)))?;
-    let is_set = |name| options.text(name).map(|value| value == "true");
-    let how = RemovalOptions { check_only: is_set("check") == Some(true), allow_loss: is_set("allowLoss") };
-    let chosen = records::remove(&mut dataset, filter, how, state.issuer.clock.now())
-        .map_err(|refusal| refused(refusal.to_string()))?;
-    for copy in &chosen {
+    let conflict = |message: String| ApiError::Conflict { subject: subject(&name), message };
+    let stored_dataset = state.objects.get::<Dataset>(&namespace, &name, Consistency::Linearizable).await?;
+    let Stored { object: mut dataset, revision } = stored_dataset.ok_or_else(|| ApiError::NotFound(subject(&name)))?;
+    let flag_value = |name| options.text(name).map(|value| value == "true");
+    let removal_options =
+        RemovalOptions { check_only: flag_value("check") == Some(true), allow_loss: flag_value("allowLoss") };
+    let chosen_copies = records::remove(&mut dataset, filter, removal_options, state.issuer.clock.now())
+        .map_err(|refusal| conflict(refusal.to_string()))?;
+    for copy in &chosen_copies {
         // Require a connected cluster. Otherwise the files would be deleted unexpectedly, whenever it reconnects.
         let cluster = state.objects.get::<Cluster>("", &copy.cluster, Consistency::Stale).await?;
-        if !matches!(cluster.map(|stored| stored.object.state()), Some(ClusterState::Ready | ClusterState::Suspect)) {
-            return Err(refused(format!(
+        let cluster_state = cluster.map(|stored| stored.object.state());
+        if !matches!(cluster_state, Some(ClusterState::Ready | ClusterState::Suspect)) {
+            return Err(conflict(format!(
                 "{} cannot be removed while cluster {} is not connected: bring it back, or keep the copies",
                 copy.uri, copy.cluster
             )));
         }
     }
-    if !options.dry_run()? && !chosen.is_empty() {
-        let act = AuditAction::of_fleet("delete", "datasets/copies", &name);
-        let objects = state.objects.recorded(&Origin::of(&extensions), act, 202, &state.issuer.clock);
+    if !options.dry_run()? && !chosen_copies.is_empty() {
+        let action = AuditAction::of_fleet("delete", "datasets/copies", &name);
+        let objects = state.objects.recorded(&Origin::of(&extensions), action, 202, &state.issuer.clock);
         let txn = Txn::replace(dataset.key(), revision, objects.encode(&dataset)?);
         if let TxnOutcome::Conflict { .. } = objects.store.txn(txn).await? {
             let message = format!("dataset {name} was modified concurrently: try again");
             return Err(ApiError::Unavailable { message, retry_after_seconds: 1 });
         }
     }
-    let uris: Vec<String> = chosen.into_iter().map(|copy| copy.uri).collect();
+    let uris: Vec<String> = chosen_copies.into_iter().map(|copy| copy.uri).collect();
     Ok((StatusCode::ACCEPTED, axum::Json(json!({ "removing": uris }))).into_response())
 }
 
@@ -73,50 +75,52 @@ pub(crate) async fn transfer(
     extensions: Extensions,
 ) -> Result<Response, ApiError> {
     let options = Options::parse(query.as_deref())?;
-    let Some(recipient) = options.text("to").filter(|to| !to.is_empty()) else {
+    let Some(recipient) = options.text("to").filter(|text| !text.is_empty()) else {
         return Err(ApiError::BadRequest("`to` must name the dataset that receives the copies".to_owned()));
     };
     // The files become readable through the recipient, so the caller must be allowed to read them already.
     for (verb, subresource, name) in [(Verb::Get, "file", name.as_str()), (Verb::Update, "", recipient)] {
-        let on = ActionTarget::Resource {
+        let target = ActionTarget::Resource {
             group: DATA_GROUP,
             resource: "datasets",
             subresource,
             namespace: &namespace,
             name,
         };
-        allowed(&extensions, verb, on, None)?;
+        allowed(&extensions, verb, target, None)?;
     }
-    let from = state.objects.get::<Dataset>(&namespace, &name, Consistency::Linearizable).await?;
-    let mut from = from.ok_or_else(|| ApiError::NotFound(subject(&name)))?;
-    let to = state.objects.get::<Dataset>(&namespace, recipient, Consistency::Linearizable).await?;
-    let mut to = to.ok_or_else(|| ApiError::NotFound(subject(recipient)))?;
+    let old_owner = state.objects.get::<Dataset>(&namespace, &name, Consistency::Linearizable).await?;
+    let mut old_owner = old_owner.ok_or_else(|| ApiError::NotFound(subject(&name)))?;
+    let new_owner = state.objects.get::<Dataset>(&namespace, recipient, Consistency::Linearizable).await?;
+    let mut new_owner = new_owner.ok_or_else(|| ApiError::NotFound(subject(recipient)))?;
     // Unless the caller is an administrator, the namespace must be granted every Storage that holds a copy.
     if !is_administrator(&extensions) {
-        let homes = from.object.status.iter().flat_map(|status| &status.homes);
-        let needs: Vec<Need> = homes.map(|copy| Need::Storage(copy.storage.clone())).collect();
-        let checked = fluvial_hub_core::grants::load(&state.objects).await?.check(&namespace, &needs);
-        checked.map_err(|message| ApiError::Forbidden { subject: Some(subject(&name)), message })?;
+        let copies = old_owner.object.status.iter().flat_map(|status| &status.homes);
+        let needs: Vec<Need> = copies.map(|copy| Need::Storage(copy.storage.clone())).collect();
+        let grant_check = fluvial_hub_core::grants::load(&state.objects).await?.check(&namespace, &needs);
+        grant_check.map_err(|message| ApiError::Forbidden { subject: Some(subject(&name)), message })?;
     }
-    records::transfer(&mut from.object, &mut to.object).map_err(|refusal| match refusal {
+    records::transfer(&mut old_owner.object, &mut new_owner.object).map_err(|refusal| match refusal {
         // The client should retry, because a dataset's status still names a migration for a moment after the migration
         // has ended.
         Refusal::InUse(_) => ApiError::Unavailable { message: refusal.to_string(), retry_after_seconds: 1 },
         _ => ApiError::Conflict { subject: subject(&name), message: refusal.to_string() },
     })?;
     if !options.dry_run()? {
-        let act = AuditAction::of_fleet("transfer", "datasets/copies", &name);
-        let objects = state.objects.recorded(&Origin::of(&extensions), act, 200, &state.issuer.clock);
-        let mut txn = Txn::replace(from.object.key(), from.revision, objects.encode(&from.object)?);
-        let second = Txn::replace(to.object.key(), to.revision, objects.encode(&to.object)?);
-        txn.compares.extend(second.compares);
-        txn.ops.extend(second.ops);
-        txn.ops.push(fluvial_hub_core::usage::record_rename(&from.object.metadata, &to.object.metadata));
+        let action = AuditAction::of_fleet("transfer", "datasets/copies", &name);
+        let objects = state.objects.recorded(&Origin::of(&extensions), action, 200, &state.issuer.clock);
+        let mut txn = Txn::replace(old_owner.object.key(), old_owner.revision, objects.encode(&old_owner.object)?);
+        let new_owner_txn =
+            Txn::replace(new_owner.object.key(), new_owner.revision, objects.encode(&new_owner.object)?);
+        txn.compares.extend(new_owner_txn.compares);
+        txn.ops.extend(new_owner_txn.ops);
+        txn.ops.push(fluvial_hub_core::usage::record_rename(&old_owner.object.metadata, &new_owner.object.metadata));
         if let TxnOutcome::Conflict { .. } = objects.store.txn(txn).await? {
             let message = format!("dataset {name} or {recipient} was modified concurrently: try again");
             return Err(ApiError::Unavailable { message, retry_after_seconds: 1 });
         }
     }
-    let uris: Vec<String> = to.object.status.unwrap_or_default().homes.into_iter().map(|copy| copy.uri).collect();
+    let uris: Vec<String> =
+        new_owner.object.status.unwrap_or_default().homes.into_iter().map(|copy| copy.uri).collect();
     Ok(axum::Json(json!({ "transferred": uris })).into_response())
 }

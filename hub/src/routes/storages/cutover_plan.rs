@@ -41,7 +41,7 @@ pub(crate) async fn lost_sources(
     namespace: Option<Path<String>>,
     Query(query): Query<PlaceQuery>,
 ) -> Result<Json<LostSources>, ApiError> {
-    let place = match (&query.cluster, &query.cloud) {
+    let lost_place = match (&query.cluster, &query.cloud) {
         (Some(cluster), None) => Place::Cluster(cluster),
         (None, Some(cloud)) => Place::Cloud(cloud),
         _ => return Err(ApiError::BadRequest("either `cluster` or `cloud` must say what was lost".to_owned())),
@@ -59,13 +59,13 @@ pub(crate) async fn lost_sources(
         objects.list::<Storage>(Consistency::Stale).await?.into_iter().map(|stored| stored.object).collect();
     let clusters =
         clusters(objects, true).await?.into_iter().map(|cluster| (cluster.metadata.name.clone(), cluster)).collect();
-    let search = Search::new(place, &clusters, &storages);
+    let search = Search::new(lost_place, &clusters, &storages);
     let mut items = Vec::new();
     for kv in &page.items {
         items.extend(search.plan(&objects.decode::<Dataset>(kv)?.object, query.to.as_deref()));
     }
-    let next = if page.more { page.items.last().and_then(|kv| kv.key.strip_prefix(&prefix)) } else { None };
-    Ok(Json(LostSources { items, next: next.map(str::to_owned) }))
+    let next_after = if page.more { page.items.last().and_then(|kv| kv.key.strip_prefix(&prefix)) } else { None };
+    Ok(Json(LostSources { items, next: next_after.map(str::to_owned) }))
 }
 
 /// `GET loss`: reports what going back to an earlier version would lose, which is the files that were added or changed
@@ -76,8 +76,8 @@ pub(crate) async fn loss(
     Query(query): Query<VersionQuery>,
 ) -> Result<Json<Loss>, ApiError> {
     let dataset = dataset(&state.objects, &namespace, &name).await?;
-    let missing = || ApiError::BadRequest("`version` must name the version to go back to".to_owned());
-    let version = query.resolve(&dataset)?.ok_or_else(missing)?;
+    let no_version_error = || ApiError::BadRequest("`version` must name the version to go back to".to_owned());
+    let version = query.resolve(&dataset)?.ok_or_else(no_version_error)?;
     let number = version.number;
     let mut loss = Loss { version: number, ..Loss::default() };
     if dataset.status.as_ref().is_some_and(|status| status.version == number) {
@@ -86,24 +86,26 @@ pub(crate) async fn loss(
     }
 
     // Compare that version with the current one, and count the files.
-    let from = resolve(&state.objects, &dataset, Some(&number.to_string())).await?;
-    let to = resolve(&state.objects, &dataset, None).await?;
-    let get = state.blocks.getter();
-    let compared = reading(&state, move || {
+    let earlier_root = resolve(&state.objects, &dataset, Some(&number.to_string())).await?;
+    let current_root = resolve(&state.objects, &dataset, None).await?;
+    let get_block = state.blocks.getter();
+    let comparison = reading(&state, move || {
         let mut visit = |difference: Difference| {
             difference.ignoring_unknown_digests().into_iter().for_each(|difference| count(&mut loss, &difference));
             ControlFlow::Continue(())
         };
-        let _ = diff(from, to, &get, &mut visit)?;
+        let _ = diff(earlier_root, current_root, &get_block, &mut visit)?;
         Ok(loss)
     });
-    let mut loss = compared.await?;
+    let mut loss = comparison.await?;
 
     // Put a summary before the list, and a hint after it if the list is incomplete.
-    let files = if loss.files == 1 { "1 file".to_owned() } else { format!("{} files", loss.files) };
+    let files_text = if loss.files == 1 { "1 file".to_owned() } else { format!("{} files", loss.files) };
     let time = version.time;
-    loss.lines
-        .insert(0, format!("going back to version {number} of {time:.0} loses {files} that the source has had since"));
+    loss.lines.insert(
+        0,
+        format!("going back to version {number} of {time:.0} loses {files_text} that the source has had since"),
+    );
     if loss.files > NAMED as u64 {
         loss.lines.push(format!("  … `fluvial dataset diff {name}@{number} -n {namespace}` lists all"));
     }

@@ -104,13 +104,13 @@ fn check_name(name: &str) -> Result<(), ApiError> {
 /// The response's body is the summary, or a Kubernetes Status if the export fails after it has started.
 pub(crate) async fn create(
     State(state): State<RoutesState>,
-    Path(storage): Path<String>,
+    Path(storage_name): Path<String>,
     extensions: Extensions,
     body: Bytes,
 ) -> Result<Response, ApiError> {
-    let filter = authorize(&state, &extensions, &storage)?;
-    let found = state.objects.get::<Storage>("", &storage, Consistency::Linearizable).await?;
-    let storage = found.ok_or_else(|| ApiError::NotFound(Subject::new(&Storage::INFO, &storage)))?.object;
+    let filter = authorize(&state, &extensions, &storage_name)?;
+    let stored_storage = state.objects.get::<Storage>("", &storage_name, Consistency::Linearizable).await?;
+    let storage = stored_storage.ok_or_else(|| ApiError::NotFound(Subject::new(&Storage::INFO, &storage_name)))?.object;
     let Request { name, all_versions } = serde_json::from_slice(&body)
         .map_err(|error| ApiError::BadRequest(format!("the body is not a valid export: {error}")))?;
     let started_at = state.issuer.clock.now();
@@ -163,15 +163,18 @@ async fn check_directory(state: &RoutesState, storage: &Storage, uri: Uri) -> Re
         namespace: String,
         dataset: String,
     }
-    fn by_name<R: fluvial_model::resource::Resource>(all: Vec<crate::objects::Stored<R>>) -> BTreeMap<String, R> {
-        all.into_iter().map(|stored| (stored.object.meta().name.clone(), stored.object)).collect()
+    fn by_name<R: fluvial_model::resource::Resource>(
+        stored_objects: Vec<crate::objects::Stored<R>>,
+    ) -> BTreeMap<String, R> {
+        stored_objects.into_iter().map(|stored| (stored.object.meta().name.clone(), stored.object)).collect()
     }
     // Query the datasets with a source or copy above the directory. Schemes and servers have several spellings, so the
     // query only finds candidates.
-    let rest = sql_literal(&format!("{}{}/", uri.authority(), uri.path()));
-    let is_above = format!("instr({rest}, rtrim(substr(uri, instr(uri, '://') + 3), '/') || '/') = 1");
+    let directory_sql = sql_literal(&format!("{}{}/", uri.authority(), uri.path()));
+    let is_above_sql = format!("instr({directory_sql}, rtrim(substr(uri, instr(uri, '://') + 3), '/') || '/') = 1");
     let sql = format!(
-        "select namespace, dataset from sources where {is_above} union select namespace, dataset from homes where {is_above}"
+        "select namespace, dataset from sources where {is_above_sql} \
+         union select namespace, dataset from homes where {is_above_sql}"
     );
     let answer = state.catalog.query(&sql, Format::Json, &RowFilter::All).await?;
 
@@ -182,17 +185,19 @@ async fn check_directory(state: &RoutesState, storage: &Storage, uri: Uri) -> Re
     let repositories = objects.list::<BackupRepository>(Consistency::Stale).await?;
     let mut occupants: Vec<_> = repositories.iter().filter_map(|stored| backup::occupant(&stored.object)).collect();
     for Row { namespace, dataset } in serde_json::from_slice::<Vec<Row>>(&answer.bytes).map_err(internal)? {
-        let found = objects.get::<Dataset>(&namespace, &dataset, Consistency::Stale).await?;
-        occupants.extend(found.iter().flat_map(|found| overlaps::of_dataset(&found.object, &storages)));
+        let stored_dataset = objects.get::<Dataset>(&namespace, &dataset, Consistency::Stale).await?;
+        occupants.extend(
+            stored_dataset.iter().flat_map(|stored_dataset| overlaps::of_dataset(&stored_dataset.object, &storages)),
+        );
     }
 
     // Apply the overlap check for the target of a copy. The placeholder `("-", "")` names no real dataset.
     let endpoint = &route::storage_endpoint(storage, uri);
     let target =
         Target { endpoint, cluster: &storage.spec.cluster, dataset: ("-", ""), advice: "choose another Storage" };
-    let refused =
+    let conflict =
         |message| ApiError::Conflict { subject: Subject::new(&Storage::INFO, &storage.metadata.name), message };
-    overlaps::preconditions(target, &occupants, &clusters).map(drop).map_err(refused)
+    overlaps::preconditions(target, &occupants, &clusters).map(drop).map_err(conflict)
 }
 
 /// Checks that the caller may export to `storage` now, and returns the filter for the rows that they may see.
@@ -230,7 +235,7 @@ impl Export {
         let sql = format!("SELECT {} FROM {}{condition}", columns.join(", "), table.name);
         let mut writer = TableWriter::new(table, PART_BYTES).map_err(internal)?;
         let (sender, mut parts) = mpsc::channel(1);
-        let read = self.engine.read(&sql, &self.filter, Arc::default(), move |statement| {
+        let encode = self.engine.read(&sql, &self.filter, Arc::default(), move |statement| {
             let mut rows = statement.raw_query();
             while let Some(row) = rows.next()? {
                 // Send each completed file, or an encoding error, to the upload. Stop if the upload has ended.
@@ -255,7 +260,7 @@ impl Export {
             }
             Ok(totals)
         };
-        let ((), totals) = tokio::try_join!(read.map(|read| read.map_err(ApiError::from)), upload)?;
+        let ((), totals) = tokio::try_join!(encode.map(|result| result.map_err(ApiError::from)), upload)?;
         Ok(totals)
     }
 

@@ -58,12 +58,12 @@ pub(crate) async fn create(
     allowed(&extensions, Verb::List, datasets, None)?;
 
     // Build the rule from the body, merged with the stored rule if the query says so.
-    let unreadable =
+    let bad_body =
         |error: &dyn std::error::Error| ApiError::BadRequest(format!("the body must be a CopyRule: {error}"));
-    let body: Value = serde_json::from_slice(&body).map_err(|error| unreadable(&error))?;
-    let old =
+    let body: Value = serde_json::from_slice(&body).map_err(|error| bad_body(&error))?;
+    let old_rule =
         state.objects.get::<CopyRule>(&namespace, &name, Consistency::Linearizable).await?.map(|stored| stored.object);
-    let stored = ActionTarget::Resource {
+    let rule_target = ActionTarget::Resource {
         group: CopyRule::INFO.group,
         resource: CopyRule::INFO.plural,
         subresource: "",
@@ -71,27 +71,30 @@ pub(crate) async fn create(
         name: &name,
     };
     // The warnings would reveal the stored rule, so it is ignored for a caller who may not read it.
-    let may_read = allowed(&extensions, Verb::Get, stored, None);
-    let old = if may_read.is_ok() { old } else { None };
+    let read_permission = allowed(&extensions, Verb::Get, rule_target, None);
+    let old_rule = if read_permission.is_ok() { old_rule } else { None };
     let spec = if query.merge {
-        may_read?;
-        let change = RuleChange::deserialize(&body["spec"]).map_err(|error| unreadable(&error))?;
-        change.apply_to(old.as_ref().map(|old| &old.spec)).map_err(|why| ApiError::BadRequest(why.to_owned()))?
+        read_permission?;
+        let change = RuleChange::deserialize(&body["spec"]).map_err(|error| bad_body(&error))?;
+        change
+            .apply_to(old_rule.as_ref().map(|old_rule| &old_rule.spec))
+            .map_err(|why| ApiError::BadRequest(why.to_owned()))?
     } else {
-        CopyRule::from_value(&body).map_err(|error| unreadable(&error))?.spec
+        CopyRule::from_value(&body).map_err(|error| bad_body(&error))?.spec
     };
     let mut rule = CopyRule::new(&namespace, &name, spec);
-    rule.metadata.creation_timestamp = old.as_ref().and_then(|old| old.metadata.creation_timestamp);
+    rule.metadata.creation_timestamp = old_rule.as_ref().and_then(|old_rule| old_rule.metadata.creation_timestamp);
     // Mark the rule as the API would when storing it, because an administrator's rule is exempt from grants.
     rule.metadata.annotations.insert(TRUSTED.to_owned(), is_administrator(&extensions).to_string());
 
     // Validate the rule as admission would, and plan it.
-    let object = rule.to_value().map_err(|error| unreadable(&error))?;
+    let object = rule.to_value().map_err(|error| bad_body(&error))?;
     let refused = |error| admission::refused(Subject::new(&CopyRule::INFO, &name), error);
     admission::validate(&Kind::of::<CopyRule>(), &object, None).map_err(refused)?;
-    let old = old.map(|old| json!({ "spec": old.spec }));
-    let warnings =
-        admission::rules::check(&state.objects, &CopyRule::INFO, &object, old.as_ref()).await.map_err(refused)?;
+    let old_object = old_rule.map(|old_rule| json!({ "spec": old_rule.spec }));
+    let warnings = admission::rules::check(&state.objects, &CopyRule::INFO, &object, old_object.as_ref())
+        .await
+        .map_err(refused)?;
     Ok(Json(RulePlan { warnings, ..Box::pin(plan(&state, &rule, Vec::new(), Vec::new())).await? }))
 }
 
@@ -105,47 +108,48 @@ fn rule_names(datasets: &[Dataset]) -> BTreeSet<String> {
     states.map(|state| state.rule.clone()).filter(|name| !name.is_empty()).collect()
 }
 
-/// Computes the copies that a valid rule would make, and their cost. `selected` and `given_storages` are objects that
+/// Computes the copies that a valid rule would make, and their cost. `datasets` and `given_storages` are objects that
 /// need not be stored yet; they replace stored ones of the same names.
 pub(crate) async fn plan(
     state: &RoutesState,
     rule: &CopyRule,
-    mut selected: Vec<Dataset>,
+    mut datasets: Vec<Dataset>,
     given_storages: Vec<Storage>,
 ) -> Result<RulePlan, ApiError> {
     let objects = &state.objects;
     let namespace = &rule.metadata.namespace;
     let selection = &rule.spec.datasets;
-    let mut plan = RulePlan { datasets: selected.len() as u64, spec: rule.spec.clone(), ..RulePlan::default() };
-    let given: Vec<String> = selected.iter().map(|dataset| dataset.metadata.name.clone()).collect();
+    let mut plan = RulePlan { datasets: datasets.len() as u64, spec: rule.spec.clone(), ..RulePlan::default() };
+    let given_names: Vec<String> = datasets.iter().map(|dataset| dataset.metadata.name.clone()).collect();
     // Find the stored datasets that the rule selects. A few names are read one by one; otherwise the namespace is
     // listed.
     if selection.selector.is_some() || selection.names.len() > MAX_ITEMS {
         visit_all(&*objects.store, &Dataset::INFO.namespace_prefix(namespace), Consistency::Linearizable, |page| {
-            let all = page.iter().filter_map(|kv| Some(objects.decode::<Dataset>(kv).ok()?.object));
-            for dataset in
-                all.filter(|dataset| selection.includes(&dataset.metadata) && !given.contains(&dataset.metadata.name))
-            {
+            let stored_datasets = page.iter().filter_map(|kv| Some(objects.decode::<Dataset>(kv).ok()?.object));
+            for dataset in stored_datasets.filter(|dataset| {
+                selection.includes(&dataset.metadata) && !given_names.contains(&dataset.metadata.name)
+            }) {
                 plan.datasets += 1;
-                if selected.len() < MAX_ITEMS {
-                    selected.push(dataset);
+                if datasets.len() < MAX_ITEMS {
+                    datasets.push(dataset);
                 }
             }
         })
         .await?;
     } else {
-        let names: BTreeSet<&String> = selection.names.iter().filter(|name| !given.contains(name)).collect();
+        let names: BTreeSet<&String> = selection.names.iter().filter(|name| !given_names.contains(name)).collect();
         for name in names {
-            selected.extend(
+            datasets.extend(
                 objects.get::<Dataset>(namespace, name, Consistency::Linearizable).await?.map(|stored| stored.object),
             );
         }
-        plan.datasets = selected.len() as u64;
+        plan.datasets = datasets.len() as u64;
     }
     // The rules that already protect these datasets may determine the paths of the copies.
-    let mut others = Vec::new();
-    for name in rule_names(&selected) {
-        others.extend(objects.get::<CopyRule>(namespace, &name, Consistency::Stale).await?.map(|stored| stored.object));
+    let mut existing_rules = Vec::new();
+    for name in rule_names(&datasets) {
+        existing_rules
+            .extend(objects.get::<CopyRule>(namespace, &name, Consistency::Stale).await?.map(|stored| stored.object));
     }
 
     // Load the other inputs of the planner's decision.
@@ -157,15 +161,15 @@ pub(crate) async fn plan(
     let now = state.issuer.clock.now();
 
     // Plan the datasets one by one. Each planned copy takes room in its Storage, which later datasets cannot use.
-    let used = storages.iter().map(|(name, storage)| (name.clone(), storage.allocated_bytes()));
-    let used = RefCell::new(used.collect::<BTreeMap<String, u64>>());
-    let used_bytes = |storage: &str| used.borrow().get(storage).copied().unwrap_or_default();
-    for dataset in &selected {
+    let bytes_by_storage = storages.iter().map(|(name, storage)| (name.clone(), storage.allocated_bytes()));
+    let bytes_by_storage = RefCell::new(bytes_by_storage.collect::<BTreeMap<String, u64>>());
+    let used_bytes = |storage: &str| bytes_by_storage.borrow().get(storage).copied().unwrap_or_default();
+    for dataset in &datasets {
         let storages = &storages;
         let clusters = &clusters;
         let steady_since = Some(now);
         let rules: Vec<&CopyRule> =
-            others.iter().filter(|rule| rule.spec.datasets.includes(&dataset.metadata)).collect();
+            existing_rules.iter().filter(|existing| existing.spec.datasets.includes(&dataset.metadata)).collect();
         let inputs = Inputs {
             dataset,
             rules: &rules,
@@ -181,19 +185,22 @@ pub(crate) async fn plan(
         };
         let item = protection::preview(&inputs, rule, &links);
         for copy in item.copies.iter().filter(|copy| !copy.exists) {
-            *used.borrow_mut().entry(copy.storage.clone()).or_default() += copy.bytes;
+            *bytes_by_storage.borrow_mut().entry(copy.storage.clone()).or_default() += copy.bytes;
         }
         plan.unmet += u64::from(item.problem.is_some());
         plan.items.push(item);
     }
 
-    // Add up the bytes and costs of all copies.
+    add_up_totals(&mut plan);
+    plan.keep_seconds = rule.spec.keep_seconds();
+    Ok(plan)
+}
+
+/// Sets a plan's bytes and costs to the sums over all its copies. A total cost is unknown if the cost of any copy is.
+fn add_up_totals(plan: &mut RulePlan) {
     let copies = || plan.items.iter().flat_map(|item| &item.copies);
-    // A total cost is unknown as soon as the cost of one copy is.
     let total =
         |cost_of: fn(&PlannedCopy) -> Option<f64>| copies().try_fold(0.0, |sum, copy| Some(sum + cost_of(copy)?));
     let totals = (copies().map(|copy| copy.bytes).sum(), total(|copy| copy.cost), total(|copy| copy.cost_per_month));
     (plan.bytes, plan.cost, plan.cost_per_month) = totals;
-    plan.keep_seconds = rule.spec.keep_seconds();
-    Ok(plan)
 }

@@ -86,22 +86,27 @@ fn readiness(answer: &Value) -> Readiness {
 
 /// Stores the result in the condition `Ready`, unless the Storage's spec has changed since it was read. A failure to
 /// store is ignored, because a later check stores its own result.
-async fn record(state: &RoutesState, checked: &Storage, result: &Readiness) {
+async fn record(state: &RoutesState, checked_storage: &Storage, result: &Readiness) {
     const ATTEMPTS: usize = 4;
     let objects = &state.objects;
-    let metadata = &checked.metadata;
+    let metadata = &checked_storage.metadata;
     for _ in 0..ATTEMPTS {
         let Ok(Some(stored)) = objects.get::<Storage>("", &metadata.name, Consistency::Linearizable).await else {
             return;
         };
-        let mut next = stored.object.clone();
-        result.record(&mut next.status.get_or_insert_default().conditions, metadata.generation, Timestamp::now());
-        let is_same_spec = (&next.metadata.uid, next.metadata.generation) == (&metadata.uid, metadata.generation);
-        if !is_same_spec || next == stored.object {
+        let mut updated_storage = stored.object.clone();
+        result.record(
+            &mut updated_storage.status.get_or_insert_default().conditions,
+            metadata.generation,
+            Timestamp::now(),
+        );
+        let is_same_spec = (&updated_storage.metadata.uid, updated_storage.metadata.generation)
+            == (&metadata.uid, metadata.generation);
+        if !is_same_spec || updated_storage == stored.object {
             return;
         }
-        let Ok(value) = objects.encode(&next) else { return };
-        let outcome = objects.txn(Txn::replace(next.key(), stored.revision, value)).await;
+        let Ok(value) = objects.encode(&updated_storage) else { return };
+        let outcome = objects.txn(Txn::replace(updated_storage.key(), stored.revision, value)).await;
         if !matches!(outcome, Ok(TxnOutcome::Conflict { .. })) {
             return;
         }
@@ -117,22 +122,22 @@ async fn ask_agent(
     full: bool,
 ) -> Result<Value, ApiError> {
     let uri = Uri::parse(&storage.spec.uri).map_err(|error| ApiError::Internal { message: error.to_string() })?;
-    let own = &storage.spec.cluster;
+    let own_cluster = &storage.spec.cluster;
     let cluster = cluster.unwrap_or(&storage.spec.cluster);
-    if uri.is_local() && cluster != own {
-        return Err(ApiError::BadRequest(format!("only cluster \"{own}\" reaches {uri}")));
+    if uri.is_local() && cluster != own_cluster {
+        return Err(ApiError::BadRequest(format!("only cluster \"{own_cluster}\" reaches {uri}")));
     }
 
     // If the Storage uses an agent's cloud identity, find the clusters that lend theirs for writing. The checking
     // cluster must then be new enough for that.
     let endpoints = lend(&state.objects, cluster, &[route::storage_endpoint(storage, uri)]).await?;
-    let mut lent_on = if need_identity(&endpoints) { clusters(&state.objects, true).await? } else { Vec::new() };
-    lent_on.retain(|cluster| {
+    let mut lenders = if need_identity(&endpoints) { clusters(&state.objects, true).await? } else { Vec::new() };
+    lenders.retain(|cluster| {
         cluster.status.is_some() && lending::refusal_in(cluster, &endpoints, Access::Write).is_none()
     });
-    let checker = lent_on.iter().find(|lender| lender.metadata.name == *cluster);
+    let checking_lender = lenders.iter().find(|lender| lender.metadata.name == *cluster);
     if let Some(message) =
-        checker.and_then(|cluster| features::cluster_too_old(cluster, &features::needed_to_read(&endpoints)))
+        checking_lender.and_then(|cluster| features::cluster_too_old(cluster, &features::needed_to_read(&endpoints)))
     {
         return Err(ApiError::NotNow { message });
     }
@@ -169,9 +174,9 @@ async fn ask_agent(
         Err(AgentRequestError::NoAgent) => (None, format!("the agent of cluster \"{cluster}\" is not connected")),
         Err(error) => (None, error.to_string()),
     };
-    let lent_on: Vec<_> = lent_on.iter().map(|cluster| &cluster.metadata.name).collect();
+    let lender_names: Vec<_> = lenders.iter().map(|cluster| &cluster.metadata.name).collect();
     Ok(json!({
         "cluster": cluster, "writable": writable, "message": message,
-        "calls": report.calls, "leftBehind": report.left_behind, "cannotDelete": cannot_delete, "lentOn": lent_on,
+        "calls": report.calls, "leftBehind": report.left_behind, "cannotDelete": cannot_delete, "lentOn": lender_names,
     }))
 }

@@ -41,10 +41,10 @@ impl Key {
     /// conflict.
     pub async fn add(&self, objects: &Objects, event: &Event, now: Timestamp) -> Result<(), ApiError> {
         for _ in 0..ATTEMPTS {
-            let (before, revision) = self.get(objects).await?;
-            let mut run = before.clone();
+            let (stored_run, revision) = self.get(objects).await?;
+            let mut run = stored_run.clone();
             event.add_to(&mut run, now).map_err(ApiError::BadRequest)?;
-            if run == before {
+            if run == stored_run {
                 return Ok(());
             }
             let value = serde_json::json!(run).to_string().into_bytes();
@@ -67,25 +67,25 @@ impl Key {
     /// Returns the operations that delete the user's oldest other runs, so that the rest are within `MAX_RUNS` and
     /// `MAX_BYTES`.
     async fn excess(&self, objects: &Objects) -> Result<Vec<Op>, ApiError> {
-        let mut others = Vec::new();
+        let mut other_runs = Vec::new();
         visit_all(&*objects.store, &self.of_user, Consistency::Stale, |page| {
-            others.extend(
+            other_runs.extend(
                 page.into_iter()
                     .filter(|run| run.key != self.key)
                     .map(|run| (run.mod_revision, run.value.len(), run.key)),
             );
         })
         .await?;
-        // Walk from the most recently written run to the oldest. `newer` counts the runs before this one in that walk,
-        // and the `+ 1` leaves room for the run that is being stored.
-        others.sort();
-        let mut bytes = 0;
-        let beyond = others.into_iter().rev().enumerate().filter(|(newer, (_, size, _))| {
-            bytes += size;
-            newer + 1 >= MAX_RUNS || bytes > MAX_BYTES
+        // Walk from the most recently written run to the oldest. The `+ 1` leaves room for the run that is being
+        // stored.
+        other_runs.sort();
+        let mut total_bytes = 0;
+        let excess_runs = other_runs.into_iter().rev().enumerate().filter(|(newer_runs, (_, size, _))| {
+            total_bytes += size;
+            newer_runs + 1 >= MAX_RUNS || total_bytes > MAX_BYTES
         });
         // A transaction of etcd has at most 128 operations, so leave any further runs to the next event.
-        Ok(beyond.take(100).map(|(_, (.., key))| Op::Delete { key }).collect())
+        Ok(excess_runs.take(100).map(|(_, (.., key))| Op::Delete { key }).collect())
     }
 
     /// Deletes the stored run if it is still at `revision`. `None` means that it was never stored.
