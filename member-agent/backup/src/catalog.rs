@@ -86,18 +86,20 @@ pub(crate) fn saved_report(
     };
     let scratch = blocks.scratch()?;
     let path = scratch.path().join(REPORT);
-    let failed = |error| BackupError::file(OP, &path, error);
-    repository.convert_error(OP, indexed.dump(&node, &mut File::create(&path).map_err(failed)?))?;
+    let file_error = |error| BackupError::file(OP, &path, error);
+    repository.convert_error(OP, indexed.dump(&node, &mut File::create(&path).map_err(file_error)?))?;
     let selection = Selection::new(paths);
     let parse_if_selected = |line: String| {
         // A row that cannot be parsed, such as one with a reason from a later release, is reported as a missing file.
         let row = serde_json::from_str(&line).unwrap_or_else(|_| ReportedFile::new("", FileReason::Missing, &line));
         RelativePath::parse(&row.path).ok().is_none_or(|path| selection.intersects(&path)).then_some(row)
     };
-    let lines = BufReader::new(File::open(&path).map_err(failed)?).lines();
-    let rows = lines.filter_map(|line| line.map(parse_if_selected).map_err(failed).transpose());
-    let written = file_report::write(rows, |_, bytes| Ok(blocks.put(&bytes).map(drop)?));
-    Ok(written.map_err(|error| TransferError::Build { why: fluvial_base::causes::chain(&error) })?.unwrap_or_default())
+    let lines = BufReader::new(File::open(&path).map_err(file_error)?).lines();
+    let rows = lines.filter_map(|line| line.map(parse_if_selected).map_err(file_error).transpose());
+    let write_result = file_report::write(rows, |_, bytes| Ok(blocks.put(&bytes).map(drop)?));
+    Ok(write_result
+        .map_err(|error| TransferError::Build { why: fluvial_base::causes::chain(&error) })?
+        .unwrap_or_default())
 }
 
 /// Reads the file digests that are stored in a snapshot, in path order.

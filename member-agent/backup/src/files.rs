@@ -255,22 +255,22 @@ fn size_of(entry: &Entry) -> u64 {
 
 /// The names and sizes of a directory's files. With `has_fan_out`, also those of the directories directly below it.
 fn list_directory(directory: &Path, has_fan_out: bool) -> io::Result<Vec<(String, u64)>> {
-    let mut found = Vec::new();
+    let mut files = Vec::new();
     for entry in fs::read_dir(directory)? {
         let entry = entry?;
         if has_fan_out && entry.file_type()?.is_dir() {
-            found.extend(list_directory(&entry.path(), false)?);
+            files.extend(list_directory(&entry.path(), false)?);
         } else if entry.file_type()?.is_file()
             && let Ok(name) = entry.file_name().into_string()
         {
             match entry.metadata() {
                 // The file vanished during the listing: a lock was released, or an unfinished file was renamed.
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-                metadata => found.push((name, metadata?.len())),
+                metadata => files.push((name, metadata?.len())),
             }
         }
     }
-    Ok(found)
+    Ok(files)
 }
 
 /// The names and sizes of all objects below a prefix.
@@ -301,21 +301,22 @@ fn write_file(file: &Path, parts: &[Bytes]) -> io::Result<()> {
     let folder = file.parent().unwrap_or(Path::new("/"));
     let name = file.file_name().unwrap_or_default().to_string_lossy();
     // The temporary name is not a valid id, so restic ignores the file.
-    let unfinished = folder.join(format!("{name}-tmp-{:08x}", rand::random::<u32>()));
-    let create = || OpenOptions::new().write(true).create_new(true).mode(0o600).open(&unfinished);
-    let mut out = match create() {
+    let temporary_path = folder.join(format!("{name}-tmp-{:08x}", rand::random::<u32>()));
+    let create = || OpenOptions::new().write(true).create_new(true).mode(0o600).open(&temporary_path);
+    let mut temporary_file = match create() {
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             fs::create_dir_all(folder)?;
             create()?
         }
-        created => created?,
+        result => result?,
     };
-    let written = parts.iter().try_for_each(|part| out.write_all(part)).and_then(|()| out.sync_all());
-    let renamed = written.and_then(|()| fs::rename(&unfinished, file));
-    if renamed.is_err() {
-        let _ = fs::remove_file(&unfinished);
+    let write_result =
+        parts.iter().try_for_each(|part| temporary_file.write_all(part)).and_then(|()| temporary_file.sync_all());
+    let outcome = write_result.and_then(|()| fs::rename(&temporary_path, file));
+    if outcome.is_err() {
+        let _ = fs::remove_file(&temporary_path);
     }
-    renamed?;
+    outcome?;
     FsFile::open(folder)?.sync_all()
 }
 

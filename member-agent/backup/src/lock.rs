@@ -135,12 +135,12 @@ impl Drop for Lock {
 }
 
 impl Shared {
-    /// Fails if a lock other than ours, the file `own`, conflicts with the one we want. Removes stale locks.
-    fn check_conflicts(&self, own: &str) -> Result<(), BackupError> {
+    /// Fails if a lock other than ours, `own_lock_name`, conflicts with the one we want. Removes stale locks.
+    fn check_conflicts(&self, own_lock_name: &str) -> Result<(), BackupError> {
         let now = Timestamp::now();
         for (name, size) in self.files.list(Folder::Locks)? {
             // Skip our own lock, temporary files, and empty files, which interrupted uploads leave behind.
-            if size == 0 || name == own || hex::decode(&name).is_err() {
+            if size == 0 || name == own_lock_name || hex::decode(&name).is_err() {
                 continue;
             }
             let encrypted = match self.files.read(RepositoryPath::In(Folder::Locks, &name)) {
@@ -191,24 +191,24 @@ impl Shared {
 
     /// Replaces the lock file periodically until the lock is released. Stops the work if that fails for too long.
     fn renew(&self) {
-        let mut renewed = Instant::now();
-        let mut name = self.name.locked();
-        while !name.is_empty() {
-            let (current, wait) = self.released.wait_timeout(name, RENEW).ignore_poison();
-            name = current;
-            if name.is_empty() || !wait.timed_out() {
+        let mut renewed_at = Instant::now();
+        let mut lock_name = self.name.locked();
+        while !lock_name.is_empty() {
+            let (guard, wait) = self.released.wait_timeout(lock_name, RENEW).ignore_poison();
+            lock_name = guard;
+            if lock_name.is_empty() || !wait.timed_out() {
                 continue;
             }
             match self.write() {
-                Ok(next) => {
-                    let old = std::mem::replace(&mut *name, next);
-                    self.remove(&old);
-                    renewed = Instant::now();
+                Ok(new_name) => {
+                    let old_name = std::mem::replace(&mut *lock_name, new_name);
+                    self.remove(&old_name);
+                    renewed_at = Instant::now();
                 }
                 Err(error) => {
                     tracing::warn!(error = &error as &dyn std::error::Error, "a lock could not be renewed");
-                    if renewed.elapsed() > LOST {
-                        let minutes = renewed.elapsed().as_secs() / 60;
+                    if renewed_at.elapsed() > LOST {
+                        let minutes = renewed_at.elapsed().as_secs() / 60;
                         self.stop.fail(BackupError::LockLost { backend: self.files.backend().to_owned(), minutes });
                     }
                 }

@@ -130,8 +130,8 @@ impl Repository {
             Err(error) => return Err(error),
         }
         let (files, stop, store) = open_store(target, handle, cancel)?;
-        let unopened = rustic_core::Repository::new(&options(), &backends(&store));
-        let unopened = unopened.map_err(|error| BackupError::library("make", files.backend(), &error))?;
+        let new_repository = rustic_core::Repository::new(&options(), &backends(&store));
+        let new_repository = new_repository.map_err(|error| BackupError::library("make", files.backend(), &error))?;
         files.create()?;
         let mut config = ConfigOptions::default();
         config.set_version = Some(2);
@@ -140,12 +140,13 @@ impl Repository {
         config.set_datapack_size_limit = MAX_PACK.to_string().parse().ok();
         // `check` and restore already verify the data; verifying each blob on write would cost a third more.
         config.set_extra_verify = Some(false);
-        let mut key = KeyOptions::default();
-        key.hostname = Some("fluvial".to_owned());
-        key.with_created = true;
-        let made = unopened.init(&Credentials::password(target.password.expose_secret()), &key, &config);
-        let made = made.map_err(|error| BackupError::library("make", files.backend(), &error));
-        stop.settle(made)?;
+        let mut key_options = KeyOptions::default();
+        key_options.hostname = Some("fluvial".to_owned());
+        key_options.with_created = true;
+        let init_result =
+            new_repository.init(&Credentials::password(target.password.expose_secret()), &key_options, &config);
+        let init_result = init_result.map_err(|error| BackupError::library("make", files.backend(), &error));
+        stop.settle(init_result)?;
         Ok(true)
     }
 
@@ -159,7 +160,7 @@ impl Repository {
         if files.config_size()?.is_none() {
             return Err(BackupError::NoRepository { backend });
         }
-        let open = |password: &str| {
+        let open_with = |password: &str| {
             let unopened = rustic_core::Repository::new(&options(), &backends(&store));
             unopened
                 .and_then(|unopened| unopened.open(&Credentials::password(password)))
@@ -168,15 +169,15 @@ impl Repository {
         // Try the password. If it is wrong, try the text of its file, first without and then with the final line
         // breaks.
         let derivation_permit = wait_for_key_derivation(handle);
-        let mut opened = open(target.password.expose_secret());
-        let untrimmed = target.untrimmed_password.iter().map(ExposeSecret::expose_secret);
-        for password in untrimmed.flat_map(|text| [text.trim_end_matches(['\n', '\r']), text]) {
-            if matches!(opened, Err(BackupError::WrongPassword { .. })) {
-                opened = open(password);
+        let mut open_result = open_with(target.password.expose_secret());
+        let file_texts = target.untrimmed_password.iter().map(ExposeSecret::expose_secret);
+        for password in file_texts.flat_map(|text| [text.trim_end_matches(['\n', '\r']), text]) {
+            if matches!(open_result, Err(BackupError::WrongPassword { .. })) {
+                open_result = open_with(password);
             }
         }
         drop(derivation_permit);
-        let inner = stop.settle(opened)?;
+        let inner = stop.settle(open_result)?;
         let version = inner.config().version;
         if !(1..=2).contains(&version) {
             return Err(BackupError::Version { backend, version });
@@ -234,12 +235,12 @@ impl Repository {
 
     /// The most recent snapshots, newest first, and the total number of snapshots.
     pub fn snapshots(&self) -> Result<(Vec<Snapshot>, usize), BackupError> {
-        let mut all = self.all()?;
-        all.sort_by(|a, b| b.time.cmp(&a.time).then_with(|| a.id.cmp(&b.id)));
-        let count = all.len();
-        all.truncate(MAX_SNAPSHOTS);
+        let mut snapshots = self.all()?;
+        snapshots.sort_by(|a, b| b.time.cmp(&a.time).then_with(|| a.id.cmp(&b.id)));
+        let total_count = snapshots.len();
+        snapshots.truncate(MAX_SNAPSHOTS);
         // Loading the index is slow, and only Fluvial's snapshots have an entry to read with it.
-        let has_entries = all.iter().any(|snapshot| Dataset::of_tags(&snapshot.tags).is_some());
+        let has_entries = snapshots.iter().any(|snapshot| Dataset::of_tags(&snapshot.tags).is_some());
         let indexed = if has_entries { Some(self.indexed()?) } else { None };
         let describe = |snapshot: &SnapshotFile| {
             let summary = summarize(snapshot);
@@ -250,7 +251,7 @@ impl Repository {
                 Ok(None) | Err(_) => summary,
             }
         };
-        Ok((all.iter().map(describe).collect(), count))
+        Ok((snapshots.iter().map(describe).collect(), total_count))
     }
 
     /// Writes a snapshot whose trees and contents are durable, and returns it with its id.
@@ -278,7 +279,7 @@ impl Repository {
         // the snapshots are read one by one below.
         match self.convert_error(OP, self.inner.get_all_snapshots()) {
             Err(BackupError::Damaged { .. }) => {}
-            all => return Ok((all?, None)),
+            result => return Ok((result?, None)),
         }
         let mut snapshots = Vec::new();
         let mut damage = None;
@@ -289,7 +290,7 @@ impl Repository {
                     let what = format!("snapshots/{} cannot be read; put it back, or remove it", name.as_str());
                     damage = Some(BackupError::Damaged { backend, what });
                 }
-                read => snapshots.extend(read?),
+                result => snapshots.extend(result?),
             }
         }
         Ok((snapshots, damage))
@@ -308,23 +309,23 @@ impl Repository {
         incarnations: &BTreeMap<String, Incarnation>,
     ) -> Result<SnapshotFile, BackupError> {
         let backend = self.backend().to_owned();
-        let requested = wanted.to_owned();
-        let (mut all, damage) = self.readable()?;
-        let is_wanted =
+        let wanted_text = wanted.to_owned();
+        let (mut candidates, damage) = self.readable()?;
+        let has_wanted_id =
             |snapshot: &SnapshotFile| !wanted.is_empty() && snapshot.id.to_hex().as_str().starts_with(wanted);
         // A damaged snapshot could be the wanted one, so fail unless a readable id matches. No id matches `latest`.
         if let Some(damage) = damage
-            && !all.iter().any(is_wanted)
+            && !candidates.iter().any(has_wanted_id)
         {
             return Err(damage);
         }
         let is_of_dataset = |snapshot: &SnapshotFile| Dataset::of_tags(&snapshot.tags).as_ref() == Some(dataset);
-        let has_own = all.iter().any(is_of_dataset);
+        let dataset_has_snapshots = candidates.iter().any(is_of_dataset);
 
         // Drop the snapshots that another namespace of the same name has made.
-        all.retain(|snapshot| {
-            let current = Dataset::of_tags(&snapshot.tags).and_then(|owner| incarnations.get(&owner.namespace));
-            current.is_none_or(|current| owns(current, snapshot))
+        candidates.retain(|snapshot| {
+            let incarnation = Dataset::of_tags(&snapshot.tags).and_then(|owner| incarnations.get(&owner.namespace));
+            incarnation.is_none_or(|incarnation| owns(incarnation, snapshot))
         });
         let hint = if incarnations.is_empty() {
             ""
@@ -333,20 +334,20 @@ impl Repository {
         };
         if wanted == "latest" {
             // `latest` never selects another dataset's snapshot.
-            all.retain(
-                |snapshot| if has_own { is_of_dataset(snapshot) } else { Dataset::of_tags(&snapshot.tags).is_none() },
-            );
-            let wanted = format!("of {}/{}{hint}", dataset.namespace, dataset.name);
-            return all
+            candidates.retain(|snapshot| {
+                if dataset_has_snapshots { is_of_dataset(snapshot) } else { Dataset::of_tags(&snapshot.tags).is_none() }
+            });
+            let description = format!("of {}/{}{hint}", dataset.namespace, dataset.name);
+            return candidates
                 .into_iter()
                 .max_by(|a, b| a.time.cmp(&b.time))
-                .ok_or(BackupError::NoSnapshot { backend, wanted });
+                .ok_or(BackupError::NoSnapshot { backend, wanted: description });
         }
-        all.retain(is_wanted);
-        match all.len() {
-            0 => Err(BackupError::NoSnapshot { backend, wanted: requested + hint }),
-            1 => Ok(all.remove(0)),
-            _ => Err(BackupError::Ambiguous { backend, wanted: requested }),
+        candidates.retain(has_wanted_id);
+        match candidates.len() {
+            0 => Err(BackupError::NoSnapshot { backend, wanted: wanted_text + hint }),
+            1 => Ok(candidates.remove(0)),
+            _ => Err(BackupError::Ambiguous { backend, wanted: wanted_text }),
         }
     }
 
@@ -356,35 +357,36 @@ impl Repository {
     /// # Errors
     /// [`BackupError::Locked`] if the repository is in use.
     pub fn prune(&self, retention: &Retention, only: Option<&Dataset>) -> Result<usize, BackupError> {
-        let _exclusive_lock = self.lock(true)?;
+        let exclusive = true;
+        let _lock = self.lock(exclusive)?;
         // Find the snapshots that retention does not keep, separately for each dataset.
-        let mut forgotten = Vec::new();
-        if let Some(keep) = keep_options(retention) {
-            let mut datasets: BTreeMap<Dataset, Vec<SnapshotFile>> = BTreeMap::new();
+        let mut expired_ids = Vec::new();
+        if let Some(keep_rules) = keep_options(retention) {
+            let mut snapshots_by_dataset: BTreeMap<Dataset, Vec<SnapshotFile>> = BTreeMap::new();
             for snapshot in self.all()? {
                 if let Some(dataset) =
                     Dataset::of_tags(&snapshot.tags).filter(|dataset| only.is_none_or(|only| only == dataset))
                 {
-                    datasets.entry(dataset).or_default().push(snapshot);
+                    snapshots_by_dataset.entry(dataset).or_default().push(snapshot);
                 }
             }
-            for snapshots in datasets.into_values().flat_map(by_maker) {
-                forgotten.extend(self.convert_error("apply retention", expired(&keep, &snapshots))?);
+            for snapshots in snapshots_by_dataset.into_values().flat_map(by_maker) {
+                expired_ids.extend(self.convert_error("apply retention", expired(&keep_rules, &snapshots))?);
             }
         }
         // The lock is exclusive, so unused packs can be deleted immediately.
         let mut options = PruneOptions::default();
         options.instant_delete = true;
         // Plan before deleting any snapshot, because planning fails if a remaining snapshot lacks data.
-        options.ignore_snaps.clone_from(&forgotten);
+        options.ignore_snaps.clone_from(&expired_ids);
         let plan = self.convert_error("plan pruning", self.inner.prune_plan(&options))?;
-        if !forgotten.is_empty() {
-            self.convert_error("forget snapshots", self.inner.delete_snapshots(&forgotten))?;
+        if !expired_ids.is_empty() {
+            self.convert_error("forget snapshots", self.inner.delete_snapshots(&expired_ids))?;
         }
         self.convert_error("prune", self.inner.prune(&options, plan))?;
         // Every writer holds a lock, so whatever is unfinished now was left by a process that has died.
         self.files.remove_unfinished()?;
-        Ok(forgotten.len())
+        Ok(expired_ids.len())
     }
 
     /// Checks that all referenced data exists and, with `read_data`, is intact.
@@ -412,10 +414,10 @@ impl Repository {
             Some(error) => return Err(error),
             None => {}
         }
-        let more = problems.len().saturating_sub(MAX_PROBLEMS);
+        let omitted_count = problems.len().saturating_sub(MAX_PROBLEMS);
         problems.truncate(MAX_PROBLEMS);
-        if more > 0 {
-            problems.push(format!("and {more} more"));
+        if omitted_count > 0 {
+            problems.push(format!("and {omitted_count} more"));
         }
         Ok(Checked { problems })
     }
@@ -510,14 +512,14 @@ pub(crate) fn entry(
     let Ok(node) = indexed.node_from_path(snapshot.tree, &dataset.catalog().join("dataset.json")) else {
         return Ok(None);
     };
-    let mut text = Vec::new();
-    let read = indexed.dump(&node, &mut text);
-    read.map_err(|error| BackupError::library("read the entry of a snapshot", backend, &error))?;
+    let mut json = Vec::new();
+    let dump_result = indexed.dump(&node, &mut json);
+    dump_result.map_err(|error| BackupError::library("read the entry of a snapshot", backend, &error))?;
     let damaged = |error: serde_json::Error| BackupError::Damaged {
         backend: backend.to_owned(),
         what: format!("the entry of snapshot {}: {error}", snapshot.id),
     };
-    serde_json::from_slice(&text).map(Some).map_err(damaged)
+    serde_json::from_slice(&json).map(Some).map_err(damaged)
 }
 
 /// Whether the snapshot was made by this very namespace, and not by another one of the same name.
@@ -538,22 +540,30 @@ fn by_maker(snapshots: Vec<SnapshotFile>) -> Vec<Vec<SnapshotFile>> {
 }
 
 /// The snapshots of one dataset that retention does not keep. An incomplete snapshot never displaces a complete one.
-fn expired(keep: &KeepOptions, all: &[SnapshotFile]) -> rustic_core::RusticResult<Vec<SnapshotId>> {
-    let complete: Vec<_> = all.iter().filter(|snapshot| !snapshot.tags.contains(INCOMPLETE_TAG)).cloned().collect();
+fn expired(keep_rules: &KeepOptions, dataset_snapshots: &[SnapshotFile]) -> rustic_core::RusticResult<Vec<SnapshotId>> {
+    let complete_snapshots: Vec<_> =
+        dataset_snapshots.iter().filter(|snapshot| !snapshot.tags.contains(INCOMPLETE_TAG)).cloned().collect();
     // Also keep the snapshot with the most files since the last complete one. If one file always fails, no snapshot is
     // complete, and a run in which every file fails must not displace the better ones.
-    let last_complete = complete.iter().map(|snapshot| &snapshot.time).max();
-    let since = all.iter().filter(|snapshot| Some(&snapshot.time) > last_complete);
-    let fullest = since.max_by_key(|snapshot| (summarize(snapshot).files, snapshot.time.timestamp()));
-    let mut kept = BTreeSet::from_iter(fullest.map(|snapshot| snapshot.id));
+    let last_complete_time = complete_snapshots.iter().map(|snapshot| &snapshot.time).max();
+    let later_snapshots = dataset_snapshots.iter().filter(|snapshot| Some(&snapshot.time) > last_complete_time);
+    let fullest_snapshot =
+        later_snapshots.max_by_key(|snapshot| (summarize(snapshot).files, snapshot.time.timestamp()));
+    let mut kept_ids = BTreeSet::from_iter(fullest_snapshot.map(|snapshot| snapshot.id));
     // Apply the rules to the complete snapshots alone and to all snapshots, and keep what either run keeps.
     let now = library_time::Zoned::now();
-    for snapshots in [complete, all.to_vec()].into_iter().filter(|snapshots| !snapshots.is_empty()) {
-        kept.extend(
-            keep.apply(snapshots, &now)?.into_iter().filter(|judged| judged.keep).map(|judged| judged.snapshot.id),
+    for snapshots in
+        [complete_snapshots, dataset_snapshots.to_vec()].into_iter().filter(|snapshots| !snapshots.is_empty())
+    {
+        kept_ids.extend(
+            keep_rules
+                .apply(snapshots, &now)?
+                .into_iter()
+                .filter(|verdict| verdict.keep)
+                .map(|verdict| verdict.snapshot.id),
         );
     }
-    Ok(all.iter().map(|snapshot| snapshot.id).filter(|id| !kept.contains(id)).collect())
+    Ok(dataset_snapshots.iter().map(|snapshot| snapshot.id).filter(|id| !kept_ids.contains(id)).collect())
 }
 
 /// Converts a retention policy for `rustic_core`, or returns `None` if everything is kept.

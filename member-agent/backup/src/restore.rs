@@ -94,29 +94,30 @@ pub fn restore(job: Restore, ctx: CopyContext) -> BoxFuture<'static, Result<Rest
         let guard = cancel.clone().drop_guard();
         let job_for_thread = job.clone();
         let blocks = ctx.blocks.clone();
-        let opened = fluvial_runtime::spawn_blocking(move || open(&job_for_thread, &blocks, &handle, cancel)).await;
-        let opened = opened.map_err(|_| TransferError::Cancelled { op: "restore" })??;
+        let join_result =
+            fluvial_runtime::spawn_blocking(move || open(&job_for_thread, &blocks, &handle, cancel)).await;
+        let open_snapshot = join_result.map_err(|_| TransferError::Cancelled { op: "restore" })??;
 
         // Copy from the snapshot to the target.
         let source = SourceMount { path: RelativePath::root(), location: job.repository.location.clone() };
-        let mut copy = CopyJob::new(job.id, vec![source], job.target.clone());
-        copy.source_root = opened.root;
-        copy.streams = job.streams;
-        copy.memory = job.memory;
+        let mut copy_job = CopyJob::new(job.id, vec![source], job.target.clone());
+        copy_job.source_root = open_snapshot.root;
+        copy_job.streams = job.streams;
+        copy_job.memory = job.memory;
         let target = job.target.open_target()?;
-        let mount = OpenMount { path: RelativePath::root(), backend: Arc::new(ReadOnly(opened.backend)) };
-        let copied = Box::pin(copy_between(copy, ctx, vec![mount], target)).await;
+        let mount = OpenMount { path: RelativePath::root(), backend: Arc::new(ReadOnly(open_snapshot.backend)) };
+        let copy_result = Box::pin(copy_between(copy_job, ctx, vec![mount], target)).await;
         drop(guard);
         // Release the lock on a blocking thread, because that joins the renewing thread and removes the lock file.
-        let lock = opened.lock;
+        let lock = open_snapshot.lock;
         let _ = fluvial_runtime::spawn_blocking(move || drop(lock)).await;
         Ok(Restored {
-            snapshot: opened.snapshot,
-            entry: opened.entry,
-            copy: copied.map_err(|error| restore_error(error, opened.repository))?,
-            top_mode: opened.top_mode,
-            lacks: opened.lacks,
-            blob_reads: opened.store.blob_reads.load(Ordering::Relaxed),
+            snapshot: open_snapshot.snapshot,
+            entry: open_snapshot.entry,
+            copy: copy_result.map_err(|error| restore_error(error, open_snapshot.repository))?,
+            top_mode: open_snapshot.top_mode,
+            lacks: open_snapshot.lacks,
+            blob_reads: open_snapshot.store.blob_reads.load(Ordering::Relaxed),
         })
     }
     .boxed()
@@ -178,15 +179,15 @@ fn read_snapshot(
     let location = repository.files.backend();
     let owner = Dataset::of_tags(&snapshot.tags);
     let entry = owner.as_ref().map(|owner| entry(&indexed, snapshot, owner, location)).transpose()?.flatten();
-    let top = find_top(repository, &indexed, snapshot, owner.as_ref())?;
+    let top_directory = find_top(repository, &indexed, snapshot, owner.as_ref())?;
 
     // Only Fluvial's snapshots have an entry, a report and digests.
     let mut summary = summarize(snapshot);
-    let mut saved_lacks = None;
+    let mut saved_missing_files = None;
     let mut digests = None;
     if let (Some(owner), Some(entry)) = (&owner, &entry) {
         summary = summary.with_manifest(entry.root.clone(), entry.totals);
-        saved_lacks = Some(saved_report(repository, &indexed, snapshot, owner, &job.paths, blocks)?);
+        saved_missing_files = Some(saved_report(repository, &indexed, snapshot, owner, &job.paths, blocks)?);
         digests = Some(SavedDigests::open(&indexed, snapshot, owner, location)?);
     }
 
@@ -194,11 +195,11 @@ fn read_snapshot(
     let name = format!("snapshot {} in {location}", snapshot.id);
     let mut contents = Contents::create(blocks)?;
     let packs = Packs::list(&repository.files)?;
-    let tree = SnapshotTree { indexed: &indexed, packs: &packs, top: top.tree, backend: &name };
+    let tree = SnapshotTree { indexed: &indexed, packs: &packs, top: top_directory.tree, backend: &name };
     let root = blocks.in_batches(|put| select(tree, digests, &job.paths, &mut contents, put))?;
     // Fluvial's snapshots carry a report of the files that they lack. For another program's snapshot, report the
     // unsupported entries that the walk has found instead.
-    let lacks = saved_lacks.map_or_else(|| contents.listing.store_report(blocks), Ok)?;
+    let missing_files = saved_missing_files.map_or_else(|| contents.listing.store_report(blocks), Ok)?;
     // When everything is restored, the rebuilt manifest must be the one that the backup recorded.
     if let (Some(entry), Some(root)) = (&entry, root)
         && job.paths.is_empty()
@@ -208,7 +209,7 @@ fn read_snapshot(
         return Err(BackupError::Damaged { backend: location.to_owned(), what });
     }
 
-    let top_mode = top.mode;
+    let top_mode = top_directory.mode;
     let backend = SnapshotBackend(Arc::new(snapshot_backend::Snapshot {
         name,
         repository: indexed,
@@ -225,7 +226,7 @@ fn read_snapshot(
         entry,
         root,
         top_mode,
-        lacks,
+        lacks: missing_files,
         lock,
         store,
     })
@@ -301,11 +302,11 @@ fn select(
     let SnapshotTree { indexed, top, backend, .. } = tree;
     let has_digests = digests.is_some();
     let selection = Selection::new(paths);
-    let mut missing = BTreeSet::from_iter(paths);
+    let mut unseen_paths = BTreeSet::from_iter(paths);
     let mut builder = TreeBuilder::new(|_, bytes| put(bytes));
     // Digests are stored in path order for all files, so walk the whole tree.
-    let walked = if has_digests { Selection::default() } else { selection.clone() };
-    for step in Walk::new(indexed.clone(), top, walked, backend)? {
+    let walk_selection = if has_digests { Selection::default() } else { selection.clone() };
+    for step in Walk::new(indexed.clone(), top, walk_selection, backend)? {
         let (path, node) = match step? {
             Step::Node(path, node) => (path, node),
             Step::NotUtf8(path) => {
@@ -321,7 +322,7 @@ fn select(
         if !is_restored(&selection, &path, &node) {
             continue;
         }
-        missing.remove(&path);
+        unseen_paths.remove(&path);
         let entry = match entry_of(&node, digest) {
             Ok(entry) => entry,
             Err(why) => {
@@ -329,19 +330,19 @@ fn select(
                 continue;
             }
         };
-        let pushed = builder.push(&path, entry.clone());
-        pushed.map_err(|error| TransferError::Build { why: error.to_string() })?;
+        let push_result = builder.push(&path, entry.clone());
+        push_result.map_err(|error| TransferError::Build { why: error.to_string() })?;
         add_chunks(tree, &path, &node, contents)?;
         contents.push(Listed { path, entry: entry.without_digest(), tag: tag_of(&node), mount: 0 })?;
     }
 
     // Every requested path must have been found.
     contents.flush()?;
-    if let Some(path) = missing.first() {
+    if let Some(path) = unseen_paths.first() {
         return Err(BackupError::NoPath { snapshot: backend.to_owned(), path: path.to_string() });
     }
-    let built = builder.finish().map_err(|error| TransferError::Build { why: error.to_string() })?;
-    Ok(has_digests.then_some(built.root))
+    let manifest = builder.finish().map_err(|error| TransferError::Build { why: error.to_string() })?;
+    Ok(has_digests.then_some(manifest.root))
 }
 
 /// Records in `contents` where each chunk of a file begins. Fails if the repository lacks a chunk, so that the damage
@@ -352,16 +353,16 @@ fn add_chunks(
     node: &Node,
     contents: &Contents,
 ) -> Result<(), BackupError> {
-    let mut start = 0;
+    let mut chunk_start = 0;
     for id in &node.content {
         let Some(length) = tree.packs.find(tree.indexed, id)? else {
             let what = format!("{path:?} cannot be restored: the index lacks its blob {id}");
             return Err(BackupError::Damaged { backend: tree.backend.to_owned(), what });
         };
         if length > 0 {
-            contents.push_chunk(path, &Chunk { id: id.to_hex().as_str().to_owned(), start, length })?;
+            contents.push_chunk(path, &Chunk { id: id.to_hex().as_str().to_owned(), start: chunk_start, length })?;
         }
-        start += u64::from(length);
+        chunk_start += u64::from(length);
     }
     Ok(())
 }

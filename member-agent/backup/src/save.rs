@@ -133,7 +133,8 @@ fn run(
     cancel: CancellationToken,
 ) -> Result<Saved, BackupError> {
     let repository = Repository::open(&job.repository, &handle, cancel)?;
-    let _shared_lock = repository.lock(false)?;
+    let exclusive = false;
+    let _shared_lock = repository.lock(exclusive)?;
     // The snapshots are read before the index, so that the index has the blobs of each. A damaged snapshot does not stop
     // a backup, which needs none of the earlier ones.
     let (snapshots, _damage) = repository.readable()?;
@@ -143,20 +144,21 @@ fn run(
     }
 
     // List the sources.
-    let previous = previous_snapshot(snapshots, &job);
+    let parent_snapshot = previous_snapshot(snapshots, &job);
     let mut snapshot = new_snapshot(&repository, &job)?;
     let listing = handle.block_on(repository.stop.unless_cancelled(list(&job, scratch, &blocks)))?;
-    let listed = listing.sums()?;
-    if job.expects_files && listed.files == 0 {
+    let listed_totals = listing.sums()?;
+    if job.expects_files && listed_totals.files == 0 {
         return Err(BackupError::SourceEmpty);
     }
-    meter.files_total.store(listed.files, Ordering::Relaxed);
-    meter.bytes_total.store(listed.bytes, Ordering::Relaxed);
+    meter.files_total.store(listed_totals.files, Ordering::Relaxed);
+    meter.bytes_total.store(listed_totals.bytes, Ordering::Relaxed);
 
     // Open the previous snapshot, whose unchanged files need not be read again.
-    snapshot.parent = previous.as_ref().map(|previous| previous.id);
-    let open_parent = |previous| Parent::open(&indexed, &previous, &job.dataset, repository.files.backend());
-    let parent = repository.stop.settle(previous.map(open_parent).transpose())?.flatten();
+    snapshot.parent = parent_snapshot.as_ref().map(|parent_snapshot| parent_snapshot.id);
+    let open_parent =
+        |parent_snapshot| Parent::open(&indexed, &parent_snapshot, &job.dataset, repository.files.backend());
+    let parent = repository.stop.settle(parent_snapshot.map(open_parent).transpose())?.flatten();
 
     // Store the files and trees. A third of the memory is for files. The rest is for the pack that is being filled, and
     // those that are being written.
@@ -172,12 +174,12 @@ fn run(
     });
     let batches = Batches::new(&backup, &job.sources, job.source_root.is_some(), parent, memory / 3);
     let summary = snapshot.summary.get_or_insert_default();
-    let written = write_trees(&job, &backup, batches, summary, scratch, &blocks);
+    let write_result = write_trees(&job, &backup, batches, summary, scratch, &blocks);
     // The packs are written and indexed after a failure too, so that the next attempt need not store them again.
-    let closed = backup.packer.close(summary);
-    let Written { tree, built, report } =
-        repository.stop.settle(written.and_then(|written| closed.map(|()| written)))?;
-    check_vanished(&backup.handle, &job.sources, report.count(FileReason::Vanished), listed.files)?;
+    let close_result = backup.packer.close(summary);
+    let Written { tree, built: manifest, report } =
+        repository.stop.settle(write_result.and_then(|trees| close_result.map(|()| trees)))?;
+    check_vanished(&backup.handle, &job.sources, report.count(FileReason::Vanished), listed_totals.files)?;
 
     // Write the snapshot, now that everything it refers to is durable.
     summary.backup_end = jiff::Zoned::now();
@@ -187,9 +189,9 @@ fn run(
     if report.failed > 0 {
         snapshot.tags.add(INCOMPLETE_TAG.to_owned());
     }
-    let snapshot = summarize(&repository.commit(snapshot)?).with_manifest(built.root.to_string(), built.totals);
+    let snapshot = summarize(&repository.commit(snapshot)?).with_manifest(manifest.root.to_string(), manifest.totals);
     let bytes_read = backup.meter.counts.bytes_read.load(Ordering::Relaxed);
-    Ok(Saved { snapshot, root: built.root, totals: built.totals, bytes_read, files: report })
+    Ok(Saved { snapshot, root: manifest.root, totals: manifest.totals, bytes_read, files: report })
 }
 
 /// Lists the entries to save: all that the sources have or, if the job has a `source_root`, those of that manifest.
@@ -243,27 +245,27 @@ fn write_trees(
     let mode = backup.handle.block_on(top_mode(&job.sources))?.unwrap_or(DIRECTORY_MODE);
     trees.push(0, tree_writer::directory(&dataset.namespace, DIRECTORY_MODE))?;
     trees.push(DATASET_DEPTH, tree_writer::directory(&dataset.name, mode))?;
-    let built = write_files(batches, &mut trees, summary, blocks)?;
+    let manifest = write_files(batches, &mut trees, summary, blocks)?;
     let report = backup.listing.store_report(blocks)?;
 
     // Add the metadata files in a directory next to the dataset's.
     let entry = crate::entry::Entry {
         format: FORMAT,
         dataset: dataset.clone(),
-        root: built.root.to_string(),
-        totals: built.totals,
+        root: manifest.root.to_string(),
+        totals: manifest.totals,
         catalog: job.catalog.clone(),
     };
     trees.push(DATASET_DEPTH, tree_writer::directory(&dataset.catalog_name(), DIRECTORY_MODE))?;
-    for file in catalog::write(scratch, &entry, built.root, &report, blocks)? {
-        let content = store_catalog_file(backup, &file)?;
+    for file in catalog::write(scratch, &entry, manifest.root, &report, blocks)? {
+        let chunk_ids = store_catalog_file(backup, &file)?;
         let time = Some(summary.backup_start.timestamp());
-        trees.push(DATASET_DEPTH + 1, tree_writer::file(file.name, file.size, 0o644, time, content))?;
+        trees.push(DATASET_DEPTH + 1, tree_writer::file(file.name, file.size, 0o644, time, chunk_ids))?;
         count_file(summary, file.size, Change::New);
     }
     let tree = trees.finish()?;
     summary.total_dirs_processed = trees.directories;
-    Ok(Written { tree, built, report })
+    Ok(Written { tree, built: manifest, report })
 }
 
 /// Adds the dataset's entries to the trees, and returns their manifest.

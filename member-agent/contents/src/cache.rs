@@ -141,9 +141,12 @@ impl Cache {
         let mut rows = select.query((after.sort_key(), last_key))?;
         while let Some(row) = rows.next()? {
             let key: Vec<u8> = row.get(0)?;
-            let stored = file_of(row)?;
+            let cached_file = file_of(row)?;
             match keys.binary_search(&key) {
-                Ok(at) => is_unchanged[at] = files[at].1.size == stored.size && files[at].1.mtime_ns == stored.mtime_ns,
+                Ok(index) => {
+                    let (_, file, _) = &files[index];
+                    is_unchanged[index] = file.size == cached_file.size && file.mtime_ns == cached_file.mtime_ns;
+                }
                 Err(_) => removed_keys.push(key),
             }
         }
@@ -157,8 +160,14 @@ impl Cache {
             "REPLACE INTO files (key, size, mtime, tree, rank, state) VALUES (?1, ?2, ?3, ?4, ?5, 'waiting')",
         )?;
         for ((path, file, format), _) in files.iter().zip(is_unchanged).filter(|(_, is_unchanged)| !is_unchanged) {
-            let tree = hash(&format!("{format:?} {}", Place::of(path.as_str()).directory));
-            insert.execute((path.sort_key(), file.size.cast_signed(), file.mtime_ns, tree, hash(path.as_str())))?;
+            let directory_hash = hash(&format!("{format:?} {}", Place::of(path.as_str()).directory));
+            insert.execute((
+                path.sort_key(),
+                file.size.cast_signed(),
+                file.mtime_ns,
+                directory_hash,
+                hash(path.as_str()),
+            ))?;
         }
         transaction.commit()
     }

@@ -162,7 +162,7 @@ impl Description<'_> {
     /// Updates the cache's list of files to the version's files in a table format. Leaves out hidden files, and data
     /// files that a Delta or Iceberg log describes.
     fn list_files(&self, logs: &Logs) -> Result<(), Error> {
-        let mut after = RelativePath::root();
+        let mut previous_batch_end = RelativePath::root();
         let mut batch = Vec::new();
         for entry in self.request.files() {
             self.sources.check_running()?;
@@ -176,11 +176,13 @@ impl Description<'_> {
             }
             batch.push((path.clone(), file, format));
             if batch.len() == LISTED_AT_ONCE {
-                self.cache.replace(&after, &std::mem::take(&mut batch), false)?;
-                after = path;
+                let is_last = false;
+                self.cache.replace(&previous_batch_end, &std::mem::take(&mut batch), is_last)?;
+                previous_batch_end = path;
             }
         }
-        Ok(self.cache.replace(&after, &batch, true)?)
+        let is_last = true;
+        Ok(self.cache.replace(&previous_batch_end, &batch, is_last)?)
     }
 
     /// Reads the headers of new and changed files in parallel batches, and caches the findings, until the budget is
@@ -196,13 +198,16 @@ impl Description<'_> {
             let mut failure = None;
             let mut is_over_budget = false;
             for (path, format, result) in results.into_iter().flatten() {
-                let skipped = |reason, may_pass| Finding::Plain(State::Skipped { reason, may_pass });
                 match result {
                     Ok(header) => {
                         findings.push((path, format, header.map_or(Finding::Plain(State::Other), Finding::Header)))
                     }
-                    Err(Unread::Invalid(reason)) => findings.push((path, format, skipped(reason, false))),
-                    Err(Unread::Unavailable(reason)) => findings.push((path, format, skipped(reason, true))),
+                    Err(Unread::Invalid(reason)) => {
+                        findings.push((path, format, Finding::Plain(State::Skipped { reason, may_pass: false })));
+                    }
+                    Err(Unread::Unavailable(reason)) => {
+                        findings.push((path, format, Finding::Plain(State::Skipped { reason, may_pass: true })));
+                    }
                     Err(Unread::OverBudget) => is_over_budget = true,
                     Err(Unread::Failed(error)) => failure = Some(error),
                 }
@@ -218,32 +223,32 @@ impl Description<'_> {
         Ok(self.cache.end_sample()?)
     }
 
-    /// Groups the cached files into tables, and combines them with `logged`, the tables that were read from logs.
+    /// Groups the cached files into tables, and combines them with `log_tables`, which were read from logs.
     /// Returns the tables that fit into a description, and the number that were left out.
-    fn tables(&mut self, logged: Vec<Table>, logs: &Logs) -> Result<(Vec<Table>, u64), Error> {
+    fn tables(&mut self, log_tables: Vec<Table>, logs: &Logs) -> Result<(Vec<Table>, u64), Error> {
         self.cache.visit(|path, size, state| {
             if let Some(format) = path.name().and_then(Format::of) {
                 self.grouping.add(path.as_str(), size, format, state);
             }
         })?;
-        let load = |id| self.cache.schema(id);
-        let groups = self.grouping.groups(&load)?;
-        let total = logged.len() + groups.len();
-        let mut kept = LimitedTables { bytes: MAX_TABLE_BYTES, ..LimitedTables::default() };
-        logged.into_iter().take(MAX_TABLES).for_each(|table| kept.add(table, None));
-        for group in groups.iter().take(MAX_TABLES - kept.tables.len()) {
-            let mut table = group.table(&load)?;
+        let load_schema = |id| self.cache.schema(id);
+        let groups = self.grouping.groups(&load_schema)?;
+        let table_count = log_tables.len() + groups.len();
+        let mut kept_tables = LimitedTables { bytes: MAX_TABLE_BYTES, ..LimitedTables::default() };
+        log_tables.into_iter().take(MAX_TABLES).for_each(|table| kept_tables.add(table, None));
+        for group in groups.iter().take(MAX_TABLES - kept_tables.tables.len()) {
+            let mut table = group.table(&load_schema)?;
             if logs.is_under_unread_log(&table.load_path) {
                 let note = "its log is not read, so it is unknown which files are live".to_owned();
                 table = Table { files: None, bytes: None, rows: None, rows_estimated: false, note, ..table };
             } else if let Some(directory) = self.loadable_directory(group, &table)? {
                 table.load_path = directory;
             }
-            kept.add(table, Some(group));
+            kept_tables.add(table, Some(group));
         }
-        kept.tables.sort_by(|one, other| one.path.cmp(&other.path));
-        let omitted = (total - kept.tables.len()) as u64;
-        Ok((kept.tables, omitted))
+        kept_tables.tables.sort_by(|one, other| one.path.cmp(&other.path));
+        let omitted_count = (table_count - kept_tables.tables.len()) as u64;
+        Ok((kept_tables.tables, omitted_count))
     }
 
     /// Returns a Parquet table's directory if the table can be loaded by that path: its files share one schema, and a
@@ -257,17 +262,19 @@ impl Description<'_> {
         let Some(directory) = group.own_directory() else { return Ok(None) };
 
         // Count the files that a reader would see in the directory.
-        let get = self.request.blocks.getter();
+        let get_block = self.request.blocks.getter();
         let path = RelativePath::parse(directory).unwrap_or_else(|_| RelativePath::root());
-        let Some(Item::Directory { block, .. }) = lookup(self.request.root, &path, &get)? else { return Ok(None) };
-        let mut visible = 0;
-        for entry in walk(block.hash.into(), &get) {
+        let Some(Item::Directory { block, .. }) = lookup(self.request.root, &path, &get_block)? else {
+            return Ok(None);
+        };
+        let mut visible_files = 0;
+        for entry in walk(block.hash.into(), &get_block) {
             let (path, entry) = entry?;
             // Readers of Parquet directories ignore names that begin with a dot or an underscore.
             let is_hidden = |name: &str| name.starts_with(['.', '_']);
-            visible += u64::from(!entry.is_directory() && !path.components().any(is_hidden));
+            visible_files += u64::from(!entry.is_directory() && !path.components().any(is_hidden));
         }
-        Ok((Some(visible) == table.files).then(|| directory.to_owned()))
+        Ok((Some(visible_files) == table.files).then(|| directory.to_owned()))
     }
 }
 

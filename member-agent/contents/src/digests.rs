@@ -27,21 +27,22 @@ pub struct Digested {
 /// interrupted call is resumed by the next.
 pub fn add_digests(request: &Request<'_>, sources: &Sources) -> Result<Digested, Error> {
     request.with_cache(|cache| {
-        let mut example = None;
+        let mut first_failure = None;
         let mut batch: Vec<(RelativePath, File)> = Vec::new();
         for entry in request.files() {
             sources.check_running()?;
             let (path, file) = entry?;
             if file.digest.is_none() && cache.digest(&path, &file)?.is_none() {
                 batch.push((path, file));
-                if batch.len() == BATCH_FILES || batch.iter().map(|(_, file)| file.size).sum::<u64>() > BATCH_BYTES {
-                    example = example.or(read_batch(&std::mem::take(&mut batch), sources, cache)?);
+                let batch_bytes = || batch.iter().map(|(_, file)| file.size).sum::<u64>();
+                if batch.len() == BATCH_FILES || batch_bytes() > BATCH_BYTES {
+                    first_failure = first_failure.or(read_batch(&std::mem::take(&mut batch), sources, cache)?);
                 }
             }
         }
-        example = example.or(read_batch(&batch, sources, cache)?);
-        let (root, missing) = build(request, cache)?;
-        Ok(Digested { root, missing, example })
+        first_failure = first_failure.or(read_batch(&batch, sources, cache)?);
+        let (root, missing_digests) = build(request, cache)?;
+        Ok(Digested { root, missing: missing_digests, example: first_failure })
     })
 }
 

@@ -158,10 +158,12 @@ impl Grouping {
     pub fn add(&mut self, path: &str, size: u64, format: Format, state: State) {
         let place = Place::of(path);
         let key = (format, place.directory.to_owned());
-        let existing = self.directories.get(&key);
+        let known_directory = self.directories.get(&key);
         let needs_new_part = match state {
-            State::Read { shape, .. } => existing.is_none_or(|directory| !directory.by_shape.contains_key(&shape)),
-            _ => existing.is_none(),
+            State::Read { shape, .. } => {
+                known_directory.is_none_or(|directory| !directory.by_shape.contains_key(&shape))
+            }
+            _ => known_directory.is_none(),
         };
         if needs_new_part && self.parts >= MAX_PARTS {
             // Report only files that are likely to hold a table.
@@ -205,57 +207,72 @@ impl Grouping {
             directory.join_evolved_shapes(load)?;
         }
 
-        // Find for each directory the only shape below it, or `None` if there are several.
-        let mut shapes: BTreeMap<(Format, String), Option<i64>> = BTreeMap::new();
-        for ((format, path), directory) in &directories {
-            for (shape, above) in
-                directory.by_shape.keys().flat_map(|shape| ancestors(path).map(move |above| (shape, above)))
-            {
-                let common_shape = shapes.entry((*format, above.to_owned())).or_insert(Some(*shape));
-                common_shape.take_if(|earlier| earlier != shape);
-            }
-        }
+        let only_shapes = only_shapes_below(&directories);
 
         // Merge each directory's files into the table of the highest directory with only their shape.
         let mut groups: BTreeMap<(String, Format, i64), Group> = BTreeMap::new();
-        let mut only_skipped = Vec::new();
+        let mut parts_without_files = Vec::new();
         for ((format, path), directory) in directories {
-            let only_shape = |above: &str| shapes.get(&(format, above.to_owned())).copied().flatten();
+            let only_shape = |ancestor: &str| only_shapes.get(&(format, ancestor.to_owned())).copied().flatten();
             // Each directory of safetensors is a model of its own, such as one checkpoint.
-            let height = if format == Format::Safetensors { 1 } else { usize::MAX };
+            let max_levels = if format == Format::Safetensors { 1 } else { usize::MAX };
             // The highest directory below which all files of this format have the same shape.
-            let top = ancestors(&path).take(height).filter_map(|above| Some((above, only_shape(above)?))).last();
+            let table_root =
+                ancestors(&path).take(max_levels).filter_map(|ancestor| Some((ancestor, only_shape(ancestor)?))).last();
             for (shape, part) in directory.into_parts() {
                 // Unread files take the shape of the surrounding table. Without one, they are reported as skipped.
-                let Some(shape) = shape.or(top.map(|(_, shape)| shape)) else {
+                let Some(shape) = shape.or(table_root.map(|(_, shape)| shape)) else {
                     if part.files > 0 && format != Format::Json {
                         self.skip(&part.first_path, part.files, "the budget did not reach the files of its directory");
                     }
                     continue;
                 };
-                let key = (top.map_or(path.as_str(), |(top, _)| top).to_owned(), format, shape);
+                let key = (table_root.map_or(path.as_str(), |(top_path, _)| top_path).to_owned(), format, shape);
                 if part.files == 0 {
-                    only_skipped.push((key, path.clone(), part));
+                    parts_without_files.push((key, path.clone(), part));
                     continue;
                 }
-                let new = || Group { format, directory: path.clone(), is_shared: top.is_none(), part: Part::default() };
-                let group = groups.entry(key).or_insert_with(new);
+                let new_group = || Group {
+                    format,
+                    directory: path.clone(),
+                    is_shared: table_root.is_none(),
+                    part: Part::default(),
+                };
+                let group = groups.entry(key).or_insert_with(new_group);
                 // Widen the table's directory to the deepest one that also contains these files.
-                let common = ancestors(&path).find(|above| ancestors(&group.directory).any(|other| other == *above));
-                group.directory = common.unwrap_or_default().to_owned();
+                let common_ancestor =
+                    ancestors(&path).find(|ancestor| ancestors(&group.directory).any(|other| other == *ancestor));
+                group.directory = common_ancestor.unwrap_or_default().to_owned();
                 group.part.merge(part);
             }
         }
         // A directory with only skipped files must not widen a table to a higher directory. So it joins a table only if
         // it lies within the directory that the table already has.
-        for (key, path, part) in only_skipped {
-            let around = groups.get_mut(&key).filter(|group| ancestors(&path).any(|above| above == group.directory));
-            if let Some(group) = around {
+        for (key, path, part) in parts_without_files {
+            let enclosing_group =
+                groups.get_mut(&key).filter(|group| ancestors(&path).any(|ancestor| ancestor == group.directory));
+            if let Some(group) = enclosing_group {
                 group.part.merge(part);
             }
         }
         Ok(groups.into_values().collect())
     }
+}
+
+/// Maps each format and directory to the only shape of that format's files below it, or to `None` if there are several.
+fn only_shapes_below(directories: &BTreeMap<(Format, String), Directory>) -> BTreeMap<(Format, String), Option<i64>> {
+    let mut only_shapes = BTreeMap::new();
+    for ((format, path), directory) in directories {
+        for shape in directory.by_shape.keys() {
+            for ancestor in ancestors(path) {
+                let only_shape = only_shapes.entry((*format, ancestor.to_owned())).or_insert(Some(*shape));
+                if *only_shape != Some(*shape) {
+                    *only_shape = None;
+                }
+            }
+        }
+    }
+    only_shapes
 }
 
 impl Directory {
@@ -267,16 +284,18 @@ impl Directory {
         }
         let mut parts: Vec<_> = std::mem::take(&mut self.by_shape).into_iter().collect();
         parts.sort_by(|(_, one), (_, other)| one.first_path.cmp(&other.first_path));
-        let mut joined: Vec<(i64, BTreeSet<String>)> = Vec::new();
+        let mut earlier_parts: Vec<(i64, BTreeSet<String>)> = Vec::new();
         for (shape, part) in parts {
-            let names: BTreeSet<String> =
+            let column_names: BTreeSet<String> =
                 load(part.schemas[0])?.columns.into_iter().map(|column| column.name).collect();
             let is_similar = |earlier_names: &BTreeSet<String>| {
-                2 * earlier_names.intersection(&names).count() >= earlier_names.len().max(names.len())
+                2 * earlier_names.intersection(&column_names).count() >= earlier_names.len().max(column_names.len())
             };
-            let similar = joined.iter().find(|(_, earlier_names)| is_similar(earlier_names)).map(|(shape, _)| *shape);
-            joined.push((similar.unwrap_or(shape), names));
-            self.by_shape.entry(similar.unwrap_or(shape)).or_default().merge(part);
+            let similar_shape =
+                earlier_parts.iter().find(|(_, earlier_names)| is_similar(earlier_names)).map(|(shape, _)| *shape);
+            let joined_shape = similar_shape.unwrap_or(shape);
+            earlier_parts.push((joined_shape, column_names));
+            self.by_shape.entry(joined_shape).or_default().merge(part);
         }
         Ok(())
     }
@@ -360,7 +379,7 @@ impl Group {
     /// The caveats that are shown with the table, such as estimated rows or unreadable files. Empty if there are none.
     fn note(&self, dialect: Option<&Dialect>) -> String {
         let Part { files, counted_files, skipped_files, has_estimates, .. } = self.part;
-        let sample = match counted_files {
+        let estimate_note = match counted_files {
             0 => None,
             _ if counted_files < files => {
                 Some(format!("the rows are estimated from {}", count(counted_files, "file", "files")))
@@ -369,13 +388,13 @@ impl Group {
                 has_estimates.then(|| "the rows and columns are estimated from the beginnings of the files".to_owned())
             }
         };
-        let skipped = (skipped_files > 0)
+        let skipped_note = (skipped_files > 0)
             .then(|| format!("without {} that could not be read", count(skipped_files, "file", "files")));
         // In a shared directory the pattern may match other tables' files too, so name one file as an example.
-        let example =
+        let example_note =
             (self.is_shared && files > 1).then(|| format!("the files that are like {}", self.part.first_path));
-        let unnamed = dialect.filter(|dialect| !dialect.has_header).map(|_| "no header was recognised".to_owned());
-        Vec::from_iter([example, unnamed, sample, skipped].into_iter().flatten()).join("; ")
+        let header_note = dialect.filter(|dialect| !dialect.has_header).map(|_| "no header was recognised".to_owned());
+        Vec::from_iter([example_note, header_note, estimate_note, skipped_note].into_iter().flatten()).join("; ")
     }
 }
 

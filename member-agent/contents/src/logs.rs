@@ -39,17 +39,17 @@ impl Logs {
     /// Notes a file if it is part of a log. The files must come in the order of their paths.
     pub fn add(&mut self, path: &RelativePath, file: File) {
         let Some(directory) = parent(path.as_str()) else { return };
-        let Some(table) = parent(directory) else { return };
-        let new = match name(directory) {
+        let Some(table_directory) = parent(directory) else { return };
+        let empty_log = match name(directory) {
             "_delta_log" => Log::Delta(delta::Log::default()),
             "metadata" if iceberg::is_metadata(name(path.as_str())) => Log::Iceberg(iceberg::Log::default()),
-            ".hoodie" => return self.add_unread(table),
+            ".hoodie" => return self.add_unread(table_directory),
             _ => return,
         };
-        if self.readable.len() >= MAX_LOGS && !self.readable.contains_key(table) {
-            return self.add_unread(table);
+        if self.readable.len() >= MAX_LOGS && !self.readable.contains_key(table_directory) {
+            return self.add_unread(table_directory);
         }
-        match self.readable.entry(table.to_owned()).or_insert(new) {
+        match self.readable.entry(table_directory.to_owned()).or_insert(empty_log) {
             Log::Delta(log) if name(directory) == "_delta_log" => log.add(path, file),
             Log::Iceberg(log) if name(directory) == "metadata" => log.add(path, file),
             // If a table has both a Delta and an Iceberg log, the one that was found first is used.

@@ -74,13 +74,13 @@ impl Sources {
 
     /// Calls `read` for each item, on several threads. The results are in no particular order.
     pub(crate) fn for_each<I: Sync, T: Send>(&self, items: &[I], read: impl Fn(&I) -> T + Sync) -> Vec<T> {
-        let waiting = Mutex::new(items.iter());
+        let remaining_items = Mutex::new(items.iter());
         let results = Mutex::new(Vec::new());
-        let next = || waiting.locked().next();
+        let next_item = || remaining_items.locked().next();
         std::thread::scope(|scope| {
             for _ in 0..READERS.min(items.len()) {
                 scope.spawn(|| {
-                    while let Some(item) = next() {
+                    while let Some(item) = next_item() {
                         let result = read(item);
                         results.locked().push(result);
                     }
@@ -94,9 +94,9 @@ impl Sources {
     /// cancelled.
     fn request<T>(&self, bytes: u64, call: impl Future<Output = Result<T, TransferError>>) -> Result<T, Unread> {
         {
-            let mut left = self.left.locked();
-            let requests = left.requests.checked_sub(1).ok_or(Unread::OverBudget)?;
-            *left = Budget { requests, bytes: left.bytes.checked_sub(bytes).ok_or(Unread::OverBudget)? };
+            let mut budget = self.left.locked();
+            let requests = budget.requests.checked_sub(1).ok_or(Unread::OverBudget)?;
+            *budget = Budget { requests, bytes: budget.bytes.checked_sub(bytes).ok_or(Unread::OverBudget)? };
         }
         match self.runtime.block_on(self.cancel.run_until_cancelled(call)) {
             None => Err(Unread::Failed(Error::Cancelled)),

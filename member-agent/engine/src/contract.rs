@@ -72,9 +72,9 @@ impl Bed {
         let mut paths: Vec<RelativePath> = paths.iter().map(|path| relative(path)).collect();
         paths.sort();
         for path in paths {
-            let file = self.directory.path().join("source").join(path.as_str());
-            let metadata = fs::metadata(&file).expect(WORKS);
-            let contents = fs::read(&file).expect(WORKS);
+            let source_path = self.directory.path().join("source").join(path.as_str());
+            let metadata = fs::metadata(&source_path).expect(WORKS);
+            let contents = fs::read(&source_path).expect(WORKS);
             let file = File {
                 size: metadata.len(),
                 mtime_ns: metadata.mtime() * 1_000_000_000 + metadata.mtime_nsec(),
@@ -242,14 +242,18 @@ async fn a_dataset_that_does_not_fit_is_partial(open: Open) {
     let request = bed.request("set", bed.version(&["a", "b", "c"], false));
     let loaded = fill(&engine, &request).await;
     assert!(matches!(loaded, Ok(Loaded::Partial(_))), "{loaded:?}");
-    let (phase, [cached, total, files, all, media]) = status(&engine, "set").await.expect("the cache was prepared");
-    assert_eq!((phase, total, all), (CachePhase::Partial, 160, 3));
-    assert!(cached <= 100 && cached == media && files < all, "{cached} bytes, {media} on media, {files} files");
-    assert_eq!(used(&engine).await, cached);
+    let (phase, [cached_bytes, total_bytes, cached_files, total_files, media_bytes]) =
+        status(&engine, "set").await.expect("the cache was prepared");
+    assert_eq!((phase, total_bytes, total_files), (CachePhase::Partial, 160, 3));
+    assert!(
+        cached_bytes <= 100 && cached_bytes == media_bytes && cached_files < total_files,
+        "{cached_bytes} bytes, {media_bytes} on media, {cached_files} files"
+    );
+    assert_eq!(used(&engine).await, cached_bytes);
     // Once there is space, the rest is fetched.
     bed.write("small", b"1", 1);
-    let smaller = bed.request("set", bed.version(&["c", "small"], false));
-    assert_complete(fill(&engine, &smaller).await, "a version that fits");
+    let smaller_request = bed.request("set", bed.version(&["c", "small"], false));
+    assert_complete(fill(&engine, &smaller_request).await, "a version that fits");
     assert_eq!(status(&engine, "set").await, ready(41, 2));
 }
 
@@ -258,13 +262,13 @@ async fn shared_contents_are_stored_once_until_unreferenced(open: Open) {
     bed.write("a", b"shared", 1);
     bed.write("b", b"own", 1);
     let engine = bed.engine(AMPLE);
-    let one = bed.request("one", bed.version(&["a"], true));
-    let two = bed.request("two", bed.version(&["a", "b"], true));
-    engine.prepare(&one).await.expect("the manifest blocks should be available");
-    engine.prepare(&two).await.expect("the manifest blocks should be available");
-    let (first, second) = tokio::join!(engine.load(&one), engine.load(&two));
-    assert_complete(first, "one");
-    assert_complete(second, "two");
+    let request_one = bed.request("one", bed.version(&["a"], true));
+    let request_two = bed.request("two", bed.version(&["a", "b"], true));
+    engine.prepare(&request_one).await.expect("the manifest blocks should be available");
+    engine.prepare(&request_two).await.expect("the manifest blocks should be available");
+    let (loaded_one, loaded_two) = tokio::join!(engine.load(&request_one), engine.load(&request_two));
+    assert_complete(loaded_one, "one");
+    assert_complete(loaded_two, "two");
     assert_eq!((status(&engine, "one").await, status(&engine, "two").await), (ready(6, 1), ready(9, 2)));
     assert_eq!(used(&engine).await, 9);
     engine.evict("uid-one").await.expect("eviction should succeed");
@@ -304,14 +308,14 @@ async fn open_complete_never_fetches(open: Open) {
     let engine = bed.engine(AMPLE);
     let request = on_demand(bed.request("set", bed.version(&["a"], false)));
     let path = relative("a");
-    let complete = || engine.open_complete("uid-set", request.root, &path);
-    assert!(matches!(complete().await, Err(EngineError::NotPrepared { .. })));
+    let open_if_complete = || engine.open_complete("uid-set", request.root, &path);
+    assert!(matches!(open_if_complete().await, Err(EngineError::NotPrepared { .. })));
     engine.prepare(&request).await.expect("the manifest blocks should be available");
-    assert!(complete().await.expect("the lookup should succeed").is_none());
+    assert!(open_if_complete().await.expect("the lookup should succeed").is_none());
     let file = engine.open("uid-set", request.root, &path).await.expect("the file should open");
-    assert!(complete().await.expect("the lookup should succeed").is_none(), "the file is still being fetched");
+    assert!(open_if_complete().await.expect("the lookup should succeed").is_none(), "the file is still being fetched");
     read(&file, 0, 5).await.expect("the read should succeed");
-    let file = complete().await.expect("the lookup should succeed").expect("the file is complete");
+    let file = open_if_complete().await.expect("the lookup should succeed").expect("the file is complete");
     assert!(matches!(file.contents, Contents::Complete(_)));
     assert_eq!(read(&file, 0, 5).await.expect("the read should succeed"), b"12345");
 }
@@ -332,14 +336,14 @@ async fn the_location_table_lists_exactly_the_cached_files(open: Open) {
     }
     let table = engine.locations("uid-set", request.root).await.expect("the version was prepared");
     let table = std::io::read_to_string(table).expect("the table should be readable");
-    let contents = |record: &str| {
+    let record_with_contents = |record: &str| {
         let (path_and_size, location) = record.rsplit_once('\0')?;
         Some(format!("{path_and_size}\0{}", fs::read_to_string(location).ok()?).replace('\0', " "))
     };
-    let listed: Option<Vec<_>> = table.split("\0\0").skip(1).map(contents).collect();
-    assert_eq!(listed.expect("each location should exist"), ["a.txt 5 a.txt", "a/b 3 a/b"]);
-    let other = bed.version(&["a.txt"], false);
-    assert!(matches!(engine.locations("uid-set", other).await, Err(EngineError::Superseded { .. })));
+    let records: Option<Vec<_>> = table.split("\0\0").skip(1).map(record_with_contents).collect();
+    assert_eq!(records.expect("each location should exist"), ["a.txt 5 a.txt", "a/b 3 a/b"]);
+    let other_root = bed.version(&["a.txt"], false);
+    assert!(matches!(engine.locations("uid-set", other_root).await, Err(EngineError::Superseded { .. })));
 }
 
 async fn an_engine_does_nothing_before_it_is_prepared_and_after_it_is_stopped(open: Open) {
@@ -388,8 +392,8 @@ async fn an_opened_file_is_fetched_on_demand(open: Open) {
         let engine = bed.engine(AMPLE);
         let request = on_demand(bed.request("set", bed.version(&["dir/large", "empty", "other"], digested)));
         assert_complete(fill(&engine, &request).await, "an on-demand cache loads nothing up front");
-        let total = contents.len() as u64 + 3;
-        assert_eq!(status(&engine, "set").await, Some((CachePhase::OnDemand, [0, total, 0, 3, 0])));
+        let total_bytes = contents.len() as u64 + 3;
+        assert_eq!(status(&engine, "set").await, Some((CachePhase::OnDemand, [0, total_bytes, 0, 3, 0])));
 
         let file = engine.open("uid-set", request.root, &relative("dir/large")).await.expect("the file should exist");
         assert_eq!(file.size, contents.len() as u64);
@@ -397,13 +401,14 @@ async fn an_opened_file_is_fetched_on_demand(open: Open) {
             let expected = &contents[offset..contents.len().min(offset + 100_000)];
             assert!(read(&file, offset as u64, 100_000).await.expect("the source is readable") == expected, "{offset}");
         }
-        let again = engine.open("uid-set", request.root, &relative("dir/large")).await.expect("the file should exist");
-        assert!(read(&again, 0, contents.len()).await.expect("the source is readable") == contents);
+        let reopened =
+            engine.open("uid-set", request.root, &relative("dir/large")).await.expect("the file should exist");
+        assert!(read(&reopened, 0, contents.len()).await.expect("the source is readable") == contents);
         let empty = engine.open("uid-set", request.root, &relative("empty")).await.expect("the file should exist");
         assert_eq!((empty.size, read(&empty, 0, 9).await.expect("an empty read should succeed")), (0, Vec::new()));
-        drop((file, again, empty));
-        let (phase, [cached, _, files, ..]) = status(&engine, "set").await.expect("the cache should exist");
-        assert_eq!((phase, cached, files), (CachePhase::OnDemand, contents.len() as u64, 2));
+        drop((file, reopened, empty));
+        let (phase, [cached_bytes, _, files, ..]) = status(&engine, "set").await.expect("the cache should exist");
+        assert_eq!((phase, cached_bytes, files), (CachePhase::OnDemand, contents.len() as u64, 2));
 
         // The file is still complete after a restart without the source.
         bed.remove("dir/large");
@@ -431,8 +436,8 @@ async fn concurrent_readers_of_a_partial_file_see_the_right_bytes(open: Open) {
             let file = engine.open("uid-set", root, &relative("large")).await.expect("the file should exist");
             for step in 0..40 {
                 let offset = (reader * 7 + step * 13) % 40 * (512 << 10);
-                let found = read(&file, offset as u64, 600_000).await.expect("the source is readable");
-                assert!(found == contents[offset..contents.len().min(offset + 600_000)], "reader {reader} at {offset}");
+                let bytes = read(&file, offset as u64, 600_000).await.expect("the source is readable");
+                assert!(bytes == contents[offset..contents.len().min(offset + 600_000)], "reader {reader} at {offset}");
             }
         })
     });
@@ -452,8 +457,8 @@ async fn on_demand_files_are_evicted_unless_open(open: Open) {
     }
     bed.write("kept", &[9; 30], 1);
     let engine = bed.engine(100);
-    let wanted = bed.request("wanted", bed.version(&["kept"], true));
-    assert_complete(fill(&engine, &wanted).await, "the assigned dataset");
+    let placed_request = bed.request("wanted", bed.version(&["kept"], true));
+    assert_complete(fill(&engine, &placed_request).await, "the assigned dataset");
     let request = on_demand(bed.request("set", bed.version(&names, true)));
     engine.prepare(&request).await.expect("the manifest blocks should be available");
     let open_one = |name: &'static str| {
@@ -465,7 +470,7 @@ async fn on_demand_files_are_evicted_unless_open(open: Open) {
             file
         }
     };
-    let first = open_one("a").await;
+    let open_file = open_one("a").await;
     drop(open_one("b").await);
     // 90 of 100 bytes are used. One file must be evicted, but neither the open one nor the placed one.
     drop(open_one("c").await);
@@ -473,8 +478,8 @@ async fn on_demand_files_are_evicted_unless_open(open: Open) {
     assert_eq!(status(&engine, "wanted").await, ready(30, 1));
     bed.remove("a");
     assert!(matches!(engine.open("uid-set", request.root, &relative("a")).await, Ok(OpenFile { .. })));
-    assert_eq!(read(&first, 0, 30).await.expect("the file is open"), [b'a'; 30]);
-    drop(first);
+    assert_eq!(read(&open_file, 0, 30).await.expect("the file is open"), [b'a'; 30]);
+    drop(open_file);
     for name in ["d", "b", "c", "d"] {
         drop(open_one(name).await);
         assert!(used(&engine).await <= 100);
@@ -491,9 +496,9 @@ async fn trim_keeps_open_and_shared_files(open: Open) {
     let engine = bed.engine(AMPLE);
     engine.trim("uid-set", 0).await.expect("trimming an absent cache should succeed");
     let request = on_demand(bed.request("set", bed.version(&["a", "b", "open", "both", "begun"], true)));
-    let other = on_demand(bed.request("other", bed.version(&["both"], true)));
+    let other_request = on_demand(bed.request("other", bed.version(&["both"], true)));
     engine.prepare(&request).await.expect("the manifest blocks should be available");
-    engine.prepare(&other).await.expect("the manifest blocks should be available");
+    engine.prepare(&other_request).await.expect("the manifest blocks should be available");
     let open_one = async |name: &str| {
         let file = engine.open("uid-set", request.root, &relative(name)).await.expect("the file should exist");
         assert_eq!(read(&file, 0, 30).await.expect("the source is readable").len(), 30);
@@ -504,17 +509,17 @@ async fn trim_keeps_open_and_shared_files(open: Open) {
     }
     engine.trim("uid-set", 60).await.expect("trimming should succeed");
     assert_eq!(
-        status(&engine, "set").await.map(|(_, counts)| (counts[0], counts[2])),
+        status(&engine, "set").await.map(|(_, [bytes, _, files, ..])| (bytes, files)),
         Some((60, 2)),
         "the most recently opened files are kept"
     );
     let file = open_one("open").await;
     engine.trim("uid-set", 0).await.expect("trimming should succeed");
-    assert_eq!(status(&engine, "set").await.map(|(_, counts)| (counts[0], counts[2])), Some((60, 2)));
+    assert_eq!(status(&engine, "set").await.map(|(_, [bytes, _, files, ..])| (bytes, files)), Some((60, 2)));
     assert_eq!(read(&file, 0, 30).await.expect("the file is open"), [3; 30]);
     drop(file);
     engine.trim("uid-set", 0).await.expect("trimming should succeed");
-    assert_eq!(status(&engine, "set").await.map(|(_, counts)| counts[0]), Some(30));
+    assert_eq!(status(&engine, "set").await.map(|(_, [bytes, ..])| bytes), Some(30));
     assert_eq!(read(&open_one("a").await, 0, 30).await.expect("an evicted file should be fetched again"), [1; 30]);
 }
 
@@ -547,9 +552,9 @@ async fn wrong_contents_are_never_complete(open: Open) {
     let engine = bed.engine(AMPLE);
     engine.prepare(&request).await.expect("the manifest blocks should be available");
     let file = engine.open("uid-set", request.root, &relative("small")).await.expect("the file should exist");
-    let found = read(&file, 0, 5).await;
+    let read_result = read(&file, 0, 5).await;
     assert!(
-        matches!(found, Err(EngineError::DigestMismatch { .. })),
+        matches!(read_result, Err(EngineError::DigestMismatch { .. })),
         "a single-part file is verified before it is read"
     );
     assert_eq!(used(&engine).await, 0);
@@ -560,23 +565,23 @@ async fn wrong_contents_are_never_complete(open: Open) {
 async fn only_the_prepared_version_is_opened(open: Open) {
     let bed = Bed::new(open);
     bed.write("a", b"12345", 1);
-    let first = on_demand(bed.request("set", bed.version(&["a"], true)));
+    let old_request = on_demand(bed.request("set", bed.version(&["a"], true)));
     let engine = bed.engine(AMPLE);
-    let opened = engine.open("uid-set", first.root, &relative("a")).await.map(drop);
+    let opened = engine.open("uid-set", old_request.root, &relative("a")).await.map(drop);
     assert!(matches!(opened, Err(EngineError::NotPrepared { .. })), "{opened:?}");
-    engine.prepare(&first).await.expect("the manifest blocks should be available");
-    let old = engine.open("uid-set", first.root, &relative("a")).await.expect("the file should exist");
-    assert_eq!(read(&old, 0, 5).await.expect("the source is readable"), b"12345");
-    let opened = engine.open("uid-set", first.root, &relative("b")).await.map(drop);
+    engine.prepare(&old_request).await.expect("the manifest blocks should be available");
+    let old_file = engine.open("uid-set", old_request.root, &relative("a")).await.expect("the file should exist");
+    assert_eq!(read(&old_file, 0, 5).await.expect("the source is readable"), b"12345");
+    let opened = engine.open("uid-set", old_request.root, &relative("b")).await.map(drop);
     assert!(matches!(opened, Err(EngineError::NotFound { .. })), "{opened:?}");
     bed.write("a", b"other", 2);
-    let second = on_demand(bed.request("set", bed.version(&["a"], true)));
-    engine.prepare(&second).await.expect("the manifest blocks should be available");
-    let opened = engine.open("uid-set", first.root, &relative("a")).await.map(drop);
+    let new_request = on_demand(bed.request("set", bed.version(&["a"], true)));
+    engine.prepare(&new_request).await.expect("the manifest blocks should be available");
+    let opened = engine.open("uid-set", old_request.root, &relative("a")).await.map(drop);
     assert!(matches!(opened, Err(EngineError::Superseded { .. })), "{opened:?}");
-    let new = engine.open("uid-set", second.root, &relative("a")).await.expect("the file should exist");
-    assert_eq!(read(&new, 0, 5).await.expect("the source is readable"), b"other");
-    assert_eq!(read(&old, 0, 5).await.expect("the file is open"), b"12345", "open files do not change");
+    let new_file = engine.open("uid-set", new_request.root, &relative("a")).await.expect("the file should exist");
+    assert_eq!(read(&new_file, 0, 5).await.expect("the source is readable"), b"other");
+    assert_eq!(read(&old_file, 0, 5).await.expect("the file is open"), b"12345", "open files do not change");
 }
 
 async fn a_partial_download_survives_a_restart(open: Open) {
@@ -590,20 +595,20 @@ async fn a_partial_download_survives_a_restart(open: Open) {
         engine.prepare(&request).await.expect("the manifest blocks should be available");
         let file = engine.open("uid-set", request.root, &relative("large")).await.expect("the file should exist");
         read(&file, 2 * MIB as u64, 3 * MIB).await.expect("the source is readable");
-        let half = Some((CachePhase::OnDemand, [3 << 20, contents.len() as u64, 0, 1, 3 << 20]));
-        assert_eq!((status(&engine, "set").await, used(&engine).await), (half, 3 << 20), "while it is open");
+        let partial_status = Some((CachePhase::OnDemand, [3 << 20, contents.len() as u64, 0, 1, 3 << 20]));
+        assert_eq!((status(&engine, "set").await, used(&engine).await), (partial_status, 3 << 20), "while it is open");
         drop(file);
-        assert_eq!(status(&engine, "set").await, half, "closed");
+        assert_eq!(status(&engine, "set").await, partial_status, "closed");
         engine.stop().await;
         drop(engine);
 
         let engine = bed.engine(AMPLE);
-        assert_eq!((status(&engine, "set").await, used(&engine).await), (half, 3 << 20), "after a restart");
+        assert_eq!((status(&engine, "set").await, used(&engine).await), (partial_status, 3 << 20), "after a restart");
         if digested {
             // Change the source, so that fetching these bytes again would be detected.
-            let mut other = contents.clone();
-            other[2 * MIB..5 * MIB].fill(0);
-            bed.write("large", &other, 1);
+            let mut altered_contents = contents.clone();
+            altered_contents[2 * MIB..5 * MIB].fill(0);
+            bed.write("large", &altered_contents, 1);
         }
         engine.prepare(&request).await.expect("the manifest blocks should be available");
         let file = engine.open("uid-set", request.root, &relative("large")).await.expect("the file should exist");
@@ -617,19 +622,19 @@ async fn a_new_version_discards_partial_downloads_of_changed_files(open: Open) {
     let bed = Bed::new(open);
     bed.write("large", &pattern(5 << 20), 1);
     let engine = bed.engine(AMPLE);
-    let first = on_demand(bed.request("set", bed.version(&["large"], false)));
-    engine.prepare(&first).await.expect("the manifest blocks should be available");
-    let file = engine.open("uid-set", first.root, &relative("large")).await.expect("the file should exist");
+    let old_request = on_demand(bed.request("set", bed.version(&["large"], false)));
+    engine.prepare(&old_request).await.expect("the manifest blocks should be available");
+    let file = engine.open("uid-set", old_request.root, &relative("large")).await.expect("the file should exist");
     read(&file, 0, 1 << 20).await.expect("the source is readable");
     drop(file);
     assert_eq!(used(&engine).await, 1 << 20);
-    let changed = vec![7; 5 << 20];
-    bed.write("large", &changed, 2);
-    let second = on_demand(bed.request("set", bed.version(&["large"], false)));
-    engine.prepare(&second).await.expect("the manifest blocks should be available");
+    let new_contents = vec![7; 5 << 20];
+    bed.write("large", &new_contents, 2);
+    let new_request = on_demand(bed.request("set", bed.version(&["large"], false)));
+    engine.prepare(&new_request).await.expect("the manifest blocks should be available");
     assert_eq!(used(&engine).await, 0);
-    let file = engine.open("uid-set", second.root, &relative("large")).await.expect("the file should exist");
-    assert!(read(&file, 0, changed.len()).await.expect("the source is readable") == changed);
+    let file = engine.open("uid-set", new_request.root, &relative("large")).await.expect("the file should exist");
+    assert!(read(&file, 0, new_contents.len()).await.expect("the source is readable") == new_contents);
 }
 
 async fn a_load_fetches_its_files_and_protects_them_while_it_runs(open: Open) {
@@ -649,26 +654,26 @@ async fn a_load_fetches_its_files_and_protects_them_while_it_runs(open: Open) {
         most_bytes: None,
     };
     let progress = watch::Sender::default();
-    let early = engine.prefetch(&prefetch_of(request.root, &[]), &progress).await;
-    assert!(matches!(early, Err(EngineError::NotPrepared { .. })), "{early:?}");
+    let unprepared_result = engine.prefetch(&prefetch_of(request.root, &[]), &progress).await;
+    assert!(matches!(unprepared_result, Err(EngineError::NotPrepared { .. })), "{unprepared_result:?}");
     engine.prepare(&request).await.expect("the manifest blocks should be available");
-    let some =
+    let load =
         engine.prefetch(&prefetch_of(request.root, &["dir", "one"]), &progress).await.expect("the source is readable");
     let bytes = (2 << 20) + 40;
-    assert_eq!((some.files_done, some.files_total, some.bytes_done, some.bytes_total), (3, 3, bytes, bytes));
-    assert_eq!((some.without_space, progress.borrow().bytes_done), (None, bytes));
+    assert_eq!((load.files_done, load.files_total, load.bytes_done, load.bytes_total), (3, 3, bytes, bytes));
+    assert_eq!((load.without_space, progress.borrow().bytes_done), (None, bytes));
     assert_eq!(status(&engine, "set").await.map(|(_, counts)| counts[2]), Some(3), "no other files should be cached");
     // The file is fully cached, so the source is no longer needed.
     bed.remove("dir/b");
     engine.prefetch(&prefetch_of(request.root, &["dir"]), &progress).await.expect("it exists");
-    let whole = engine.prefetch(&prefetch_of(request.root, &[]), &progress).await.expect("the source has the rest");
-    assert_eq!(whole.files_done, 4);
+    let full_load = engine.prefetch(&prefetch_of(request.root, &[]), &progress).await.expect("the source has the rest");
+    assert_eq!(full_load.files_done, 4);
     bed.write("one", b"new", 2);
     bed.write("dir/b", &pattern(2 << 20), 1);
-    let newer = on_demand(bed.request("set", bed.version(&names, false)));
-    engine.prepare(&newer).await.expect("the manifest blocks should be available");
-    let late = engine.prefetch(&prefetch_of(request.root, &[]), &progress).await;
-    assert!(matches!(late, Err(EngineError::Superseded { .. })), "{late:?}");
+    let newer_request = on_demand(bed.request("set", bed.version(&names, false)));
+    engine.prepare(&newer_request).await.expect("the manifest blocks should be available");
+    let superseded_result = engine.prefetch(&prefetch_of(request.root, &[]), &progress).await;
+    assert!(matches!(superseded_result, Err(EngineError::Superseded { .. })), "{superseded_result:?}");
 
     // A load's files can be evicted afterwards, but not by the load itself.
     let bed = Bed::new(open);
@@ -681,11 +686,11 @@ async fn a_load_fetches_its_files_and_protects_them_while_it_runs(open: Open) {
     let result = engine.prefetch(&prefetch_of(request.root, &[]), &progress).await.expect("the source is readable");
     assert!(result.files_done == 3 && result.without_space.is_some(), "{result:?}");
     engine.prefetch(&prefetch_of(request.root, &["d"]), &progress).await.expect("eviction frees space");
-    assert_eq!(status(&engine, "set").await.map(|(_, counts)| counts[2]), Some(3));
+    assert_eq!(status(&engine, "set").await.map(|(_, [_, _, files, ..])| files), Some(3));
 
     engine.evict("uid-set").await.expect("trimming should succeed");
     engine.prepare(&request).await.expect("the manifest blocks should be available");
-    let limited = PrefetchRequest { most_bytes: Some(70), ..prefetch_of(request.root, &[]) };
-    let result = engine.prefetch(&limited, &progress).await.expect("the source is readable");
+    let limited_request = PrefetchRequest { most_bytes: Some(70), ..prefetch_of(request.root, &[]) };
+    let result = engine.prefetch(&limited_request, &progress).await.expect("the source is readable");
     assert!(result.files_done == 2 && result.without_space.is_some(), "{result:?}");
 }

@@ -61,31 +61,31 @@ impl Snapshot {
         let length = length.min(file.entry.totals().bytes.saturating_sub(offset)) as usize;
         let mut data = Vec::with_capacity(length);
         while data.len() < length {
-            let at = offset + data.len() as u64;
-            let chunk = self.contents.chunk_at(path, at)?;
-            let piece = self.read_chunk(chunk, at, length - data.len());
+            let position = offset + data.len() as u64;
+            let chunk = self.contents.chunk_at(path, position)?;
+            let piece = self.read_chunk(chunk, position, length - data.len());
             data.extend_from_slice(&piece.map_err(|error| self.failed("read", path.as_str(), error))?);
         }
         Ok(data.into())
     }
 
-    /// Reads up to `most` bytes of a chunk, starting at the file offset `at`. A `chunk` of `None` means that no chunk
+    /// Reads up to `max_bytes` of a chunk, starting at `offset` in the file. A `chunk` of `None` means that no chunk
     /// covers that offset, which is reported as damage.
-    fn read_chunk(&self, chunk: Option<Chunk>, at: u64, most: usize) -> Result<Bytes, BackupError> {
+    fn read_chunk(&self, chunk: Option<Chunk>, offset: u64, max_bytes: usize) -> Result<Bytes, BackupError> {
         let ends_early =
             || BackupError::Damaged { backend: self.name.clone(), what: "its contents end early".to_owned() };
         let chunk = chunk.ok_or_else(ends_early)?;
-        let from = (at - chunk.start) as usize;
-        let to = (from + most).min(chunk.length as usize);
+        let start_in_chunk = (offset - chunk.start) as usize;
+        let end_in_chunk = (start_in_chunk + max_bytes).min(chunk.length as usize);
         // Cache only a chunk that is read in part, because another read will need the rest. `rustic_core` limits its
         // cache by bytes alone, so it would otherwise hold millions of tiny chunks.
-        let blob = if to - from == chunk.length as usize {
+        let blob = if end_in_chunk - start_in_chunk == chunk.length as usize {
             self.repository.cat_blob(BlobType::Data, &chunk.id)
         } else {
             chunk.id.parse().and_then(|id| self.repository.get_blob_cached(&id, BlobType::Data))
         };
         let blob = blob.map_err(|error| BackupError::library("read", &self.name, &error))?;
-        if blob.len() < to { Err(ends_early()) } else { Ok(blob.slice(from..to)) }
+        if blob.len() < end_in_chunk { Err(ends_early()) } else { Ok(blob.slice(start_in_chunk..end_in_chunk)) }
     }
 }
 

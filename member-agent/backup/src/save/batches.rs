@@ -78,16 +78,16 @@ impl<'a> Batches<'a> {
     /// stores them. Returns `None` if no entries are left.
     fn begin_batch(&mut self) -> Result<Option<Running>, BackupError> {
         let are_local = self.mounts.iter().all(|mount| mount.backend.capabilities().is_local);
-        let most_requests = if are_local { MOST_LOCAL_REQUESTS } else { MOST_REMOTE_REQUESTS };
+        let max_requests = if are_local { MOST_LOCAL_REQUESTS } else { MOST_REMOTE_REQUESTS };
         let mut batch = Vec::new();
-        let mut requests = 0;
-        let mut memory = 0;
-        while batch.len() < MOST_ENTRIES && requests < most_requests && memory < PART {
+        let mut request_count = 0;
+        let mut memory_bytes = 0;
+        while batch.len() < MOST_ENTRIES && request_count < max_requests && memory_bytes < PART {
             let Some(row) = self.next_row()? else { break };
             let Some((entry, is_in_parent)) = self.prepare(row)? else { continue };
             let bytes_to_read = if is_in_parent { 0 } else { entry.row.entry.totals().bytes };
-            requests += usize::from(entry.needs_lookup || bytes_to_read > 0);
-            memory += if bytes_to_read > PART { LARGE_FILE_MEMORY } else { bytes_to_read };
+            request_count += usize::from(entry.needs_lookup || bytes_to_read > 0);
+            memory_bytes += if bytes_to_read > PART { LARGE_FILE_MEMORY } else { bytes_to_read };
             batch.push(entry);
         }
         if batch.is_empty() {
@@ -95,7 +95,7 @@ impl<'a> Batches<'a> {
         }
         let backup = self.backup.clone();
         let store = on_one_thread(async move { Ok(store_batch(&backup, batch).await) });
-        Ok(Some(Running { task: Task(self.backup.handle.spawn(store)), memory }))
+        Ok(Some(Running { task: Task(self.backup.handle.spawn(store)), memory: memory_bytes }))
     }
 
     /// The next row of the listing, which is read a page at a time. Returns `None` at the end.
@@ -119,10 +119,10 @@ impl<'a> Batches<'a> {
         let parent = self.parent.as_mut().map(|parent| parent.seek(&row.path)).transpose()?.flatten();
         // If a repair has dropped chunks of the file from the index, the file is read and stored again.
         let has_all_chunks = parent.as_ref().map_or(Ok(false), |parent| packer.had_all(&parent.content))?;
-        let parent = parent.filter(|_| has_all_chunks);
-        let is_in_parent =
+        let parent = if has_all_chunks { parent } else { None };
+        let has_same_contents =
             |parent: &ParentFile| parent.is_unchanged(&row) || (needs_lookup && parent.has_contents_of(&row));
-        let is_in_parent = parent.as_ref().is_some_and(is_in_parent);
+        let is_in_parent = parent.as_ref().is_some_and(has_same_contents);
         if !row.entry.is_directory() {
             // The listing may have reported a problem with the file. If the file is still attempted, clear that report.
             match listing.reported(&row.path)? {

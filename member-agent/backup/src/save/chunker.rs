@@ -62,16 +62,16 @@ impl Chunks<'_> {
             rabin
         });
         // Slide the hash over further bytes until it marks a boundary, or the chunk reaches its maximum size.
-        let mut length = 0;
+        let mut hashed_bytes = 0;
         for byte in data.iter().take(rules.largest - self.chunk.len()) {
             if rabin.hash & rules.mask == 0 {
                 break;
             }
             rabin.slide(*byte);
-            length += 1;
+            hashed_bytes += 1;
         }
         let is_boundary = rabin.hash & rules.mask == 0;
-        self.take(data, length);
+        self.take(data, hashed_bytes);
         if !is_boundary && self.chunk.len() < rules.largest {
             return None;
         }

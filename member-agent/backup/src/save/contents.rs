@@ -146,19 +146,20 @@ async fn try_store_entry(
     }
 
     let first_part = first_part.unwrap_or_default();
-    let (content, digest) = if file.size <= PART {
+    let (chunk_ids, digest) = if file.size <= PART {
         backup.meter.read(file.size);
         (store_bytes(backup, &first_part)?, Digest::of(&first_part))
     } else {
         Box::pin(store_large(backup, entry, first_part)).await?
     };
     // Record the digest. If the listing already had one, the contents must match it.
-    if file.digest.replace(digest).is_some_and(|expected| expected != digest) {
+    let listed_digest = file.digest.replace(digest);
+    if listed_digest.is_some_and(|expected| expected != digest) {
         return Err(TransferError::SourceDiffers { paths: vec![entry.row.path.clone()] }.into());
     }
     backup.meter.file_done();
     entry.row.entry = Entry::File(file);
-    Ok((content, if entry.parent.is_some() { Change::Changed } else { Change::New }))
+    Ok((chunk_ids, if entry.parent.is_some() { Change::Changed } else { Change::New }))
 }
 
 /// Cuts the whole contents of a file into chunks, stores them, and returns their ids.
@@ -174,22 +175,23 @@ fn store_bytes(backup: &Backup, mut data: &[u8]) -> Result<Vec<DataId>, BackupEr
 
 /// Stores one of the snapshot's metadata files, and returns the ids of its chunks.
 pub(super) fn store_catalog_file(backup: &Backup, file: &CatalogFile) -> Result<Vec<DataId>, BackupError> {
-    let mut chunks = backup.chunker.begin();
-    let mut content = Vec::new();
+    let mut chunker = backup.chunker.begin();
+    let mut chunk_ids = Vec::new();
     let mut buffer = vec![0; 64 << 10];
     loop {
-        let length = (&file.contents).read(&mut buffer);
-        let length = length.map_err(|error| BackupError::file("read a catalog file", file.name.as_ref(), error))?;
+        let read_result = (&file.contents).read(&mut buffer);
+        let length =
+            read_result.map_err(|error| BackupError::file("read a catalog file", file.name.as_ref(), error))?;
         if length == 0 {
             break;
         }
         let mut data = &buffer[..length];
-        while let Some(chunk) = chunks.next(&mut data) {
-            content.push(backup.packer.add_chunk(&chunk)?);
+        while let Some(chunk) = chunker.next(&mut data) {
+            chunk_ids.push(backup.packer.add_chunk(&chunk)?);
         }
     }
-    content.extend(chunks.finish().map(|chunk| backup.packer.add_chunk(&chunk)).transpose()?);
-    Ok(content)
+    chunk_ids.extend(chunker.finish().map(|chunk| backup.packer.add_chunk(&chunk)).transpose()?);
+    Ok(chunk_ids)
 }
 
 /// Stores a file that is larger than one part, and returns the ids of its chunks and its digest. This thread finds the
@@ -201,13 +203,13 @@ async fn store_large(
 ) -> Result<(Vec<DataId>, Digest), BackupError> {
     let mut content = Content { backup, in_flight: VecDeque::new(), ids: Vec::new() };
     let mut hasher = blake3::Hasher::new();
-    let read = read_large(entry, first_part, &mut hasher, &mut content).await;
+    let read_result = read_large(entry, first_part, &mut hasher, &mut content).await;
     // Other files may share the chunks that have been begun, so they must be stored even if this file has failed.
     content.wait_for_all_but(0).await?;
-    if read.is_err() {
+    if read_result.is_err() {
         backup.meter.discard(hasher.count());
     }
-    read.map(|()| (content.ids, Digest::from_bytes(*hasher.finalize().as_bytes())))
+    read_result.map(|()| (content.ids, Digest::from_bytes(*hasher.finalize().as_bytes())))
 }
 
 /// Reads a file's parts in order, hashes them, and passes their chunks to `content`.
@@ -218,28 +220,28 @@ async fn read_large(
     content: &mut Content<'_>,
 ) -> Result<(), BackupError> {
     let backup = content.backup;
-    let mut reads = (PART..entry.row.entry.totals().bytes).step_by(PART as usize).map(|offset| {
+    let mut remaining_reads = (PART..entry.row.entry.totals().bytes).step_by(PART as usize).map(|offset| {
         let mount = entry.mount.clone();
         let row = entry.row.clone();
         Task(backup.handle.spawn(async move { read_part(&mount, &row, offset).await }))
     });
-    let mut ahead: VecDeque<_> = reads.by_ref().take(PARTS_AHEAD).collect();
-    let mut chunks = backup.chunker.begin();
+    let mut reads_in_flight: VecDeque<_> = remaining_reads.by_ref().take(PARTS_AHEAD).collect();
+    let mut chunker = backup.chunker.begin();
     let mut part = first_part;
     loop {
         backup.stop.check()?;
         hasher.update(&part);
         backup.meter.read(part.len() as u64);
         let mut data = &*part;
-        while let Some(chunk) = chunks.next(&mut data) {
+        while let Some(chunk) = chunker.next(&mut data) {
             content.push(chunk).await?;
         }
         drop(part);
-        let Some(next) = ahead.pop_front() else { break };
-        ahead.extend(reads.next());
-        part = next.wait().await??;
+        let Some(next_read) = reads_in_flight.pop_front() else { break };
+        reads_in_flight.extend(remaining_reads.next());
+        part = next_read.wait().await??;
     }
-    match chunks.finish() {
+    match chunker.finish() {
         Some(chunk) => content.push(chunk).await,
         None => Ok(()),
     }

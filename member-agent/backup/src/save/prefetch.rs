@@ -72,15 +72,17 @@ impl Prefetch {
             }
             return Ok(());
         }
-        let gone =
+        let not_found =
             || TransferError::NotFound { op: "stat", backend: backend.name().to_owned(), path: path.to_string() };
-        let found = match backend.stat(&path).await {
-            Ok(found) if found.entry.is_directory() => Err(gone()),
-            Err(TransferError::Io { source, .. }) if source.kind() == std::io::ErrorKind::NotADirectory => Err(gone()),
-            found => found,
+        let metadata = match backend.stat(&path).await {
+            Ok(metadata) if metadata.entry.is_directory() => Err(not_found()),
+            Err(TransferError::Io { source, .. }) if source.kind() == std::io::ErrorKind::NotADirectory => {
+                Err(not_found())
+            }
+            result => result,
         }?;
-        self.row.entry = found.entry;
-        self.row.tag = found.tag;
+        self.row.entry = metadata.entry;
+        self.row.tag = metadata.tag;
         Ok(())
     }
 }

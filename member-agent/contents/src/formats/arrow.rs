@@ -92,32 +92,32 @@ impl Messages<'_> {
     /// Reads the footer of an Arrow file, and returns its columns and the extents of its record batches.
     fn footer(&self) -> Result<(Vec<Column>, Vec<Extent>), Unread> {
         let mut tail = self.file.tail(MESSAGE_BYTES)?;
-        let length = tail.strip_suffix(MAGIC).and_then(<[u8]>::last_chunk::<4>).ok_or_else(damaged)?;
-        let length = u64::from(u32::from_le_bytes(*length)) + TRAILER_BYTES as u64;
-        check_length("footer", length, self.file.size())?;
+        let length_field = tail.strip_suffix(MAGIC).and_then(<[u8]>::last_chunk::<4>).ok_or_else(damaged)?;
+        let length_with_trailer = u64::from(u32::from_le_bytes(*length_field)) + TRAILER_BYTES as u64;
+        check_length("footer", length_with_trailer, self.file.size())?;
         let _exclusive = exclusively();
-        if length > tail.len() as u64 {
-            tail = self.file.tail(length)?;
+        if length_with_trailer > tail.len() as u64 {
+            tail = self.file.tail(length_with_trailer)?;
         }
-        let footer = &tail[tail.len() - length as usize..tail.len() - TRAILER_BYTES];
-        let footer = root_as_footer_with_opts(&limits(), footer).map_err(|_| damaged())?;
-        let extent = |block: &arrow_ipc::Block| {
-            let length = block.bodyLength().saturating_add(block.metaDataLength().into());
-            (block.offset().cast_unsigned(), length.max(1).cast_unsigned())
+        let footer_bytes = &tail[tail.len() - length_with_trailer as usize..tail.len() - TRAILER_BYTES];
+        let footer = root_as_footer_with_opts(&limits(), footer_bytes).map_err(|_| damaged())?;
+        let extent_of = |block: &arrow_ipc::Block| {
+            let batch_bytes = block.bodyLength().saturating_add(block.metaDataLength().into());
+            (block.offset().cast_unsigned(), batch_bytes.max(1).cast_unsigned())
         };
-        Ok((columns(footer.schema())?, footer.recordBatches().iter().flatten().map(extent).collect()))
+        Ok((columns(footer.schema())?, footer.recordBatches().iter().flatten().map(extent_of).collect()))
     }
 
     /// Reads the columns from a stream's first message, and extrapolates the number of rows from the next messages.
     fn read_stream_header(&mut self) -> Result<Header, Unread> {
-        let first = self.summary(0)?.ok_or_else(damaged)?;
-        let columns = first.schema.ok_or_else(damaged)?;
+        let schema_message = self.summary(0)?.ok_or_else(damaged)?;
+        let columns = schema_message.schema.ok_or_else(damaged)?;
         let mut rows = 0_u64;
-        let mut offset = first.end;
+        let mut offset = schema_message.end;
         while offset < self.file.size() && self.requests < MAX_REQUESTS {
-            let next = self.summary(offset)?;
-            rows = rows.saturating_add(next.as_ref().map_or(0, |next| next.rows));
-            offset = next.map_or(self.file.size(), |next| next.end);
+            let message = self.summary(offset)?;
+            rows = rows.saturating_add(message.as_ref().map_or(0, |message| message.rows));
+            offset = message.map_or(self.file.size(), |message| message.end);
         }
         if offset > self.file.size() {
             return Err(Unread::invalid("it is incomplete: it ends within a record batch"));
@@ -135,24 +135,24 @@ impl Messages<'_> {
             self.file.read(offset, MESSAGE_BYTES)?
         };
         // A message begins with an optional continuation marker and a length, of 4 bytes each.
-        let start = if bytes.starts_with(&CONTINUATION) { 8 } else { 4 };
-        let length = bytes.get(..start).and_then(<[u8]>::last_chunk::<4>).ok_or_else(damaged)?;
-        let length = u64::from(u32::from_le_bytes(*length)) + start as u64;
+        let metadata_start = if bytes.starts_with(&CONTINUATION) { 8 } else { 4 };
+        let length_field = bytes.get(..metadata_start).and_then(<[u8]>::last_chunk::<4>).ok_or_else(damaged)?;
+        let metadata_end = u64::from(u32::from_le_bytes(*length_field)) + metadata_start as u64;
         // A metadata length of zero marks the end of the stream.
-        if length == start as u64 {
+        if metadata_end == metadata_start as u64 {
             return Ok(None);
-        } else if length > self.file.size() - offset {
+        } else if metadata_end > self.file.size() - offset {
             return Err(damaged());
         }
-        check_length("metadata", length, self.file.size())?;
+        check_length("metadata", metadata_end, self.file.size())?;
         let _exclusive = exclusively();
-        if length > bytes.len() as u64 {
-            bytes = self.file.read(offset, length)?;
+        if metadata_end > bytes.len() as u64 {
+            bytes = self.file.read(offset, metadata_end)?;
         }
-        let message = message(&bytes[start..length as usize])?;
+        let message = message(&bytes[metadata_start..metadata_end as usize])?;
         Ok(Some(Summary {
             rows: message.header_as_record_batch().map_or(0, |batch| batch.length().max(0).cast_unsigned()),
-            end: (offset + length).saturating_add(message.bodyLength().max(0).cast_unsigned()),
+            end: (offset + metadata_end).saturating_add(message.bodyLength().max(0).cast_unsigned()),
             schema: message.header_as_schema().map(|schema| columns(Some(schema))).transpose()?,
         }))
     }

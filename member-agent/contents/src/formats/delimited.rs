@@ -34,11 +34,14 @@ impl Body<'_> {
     fn records(self, delimiter: u8) -> impl Iterator<Item = StringRecord> {
         let mut builder = csv::ReaderBuilder::new();
         builder.has_headers(false).flexible(true).delimiter(delimiter);
-        let all = builder.from_reader(self.text.as_bytes()).into_records().map_while(Result::ok).enumerate();
+        let numbered_records =
+            builder.from_reader(self.text.as_bytes()).into_records().map_while(Result::ok).enumerate();
         let is_comment =
             move |index, record: &StringRecord| self.has_comments && index > 0 && record[0].starts_with('#');
         let is_blank = |record: &StringRecord| record.len() == 1 && record[0].trim().is_empty();
-        all.filter(move |(index, record)| !is_comment(*index, record) && !is_blank(record)).map(|(_, record)| record)
+        numbered_records
+            .filter(move |(index, record)| !is_comment(*index, record) && !is_blank(record))
+            .map(|(_, record)| record)
     }
 }
 
@@ -111,8 +114,8 @@ fn is_header_of(line: &str, rest: &str) -> bool {
 }
 
 /// Infers the dialect and the columns of a CSV or TSV text, and counts its rows. Returns `None` for an empty file.
-/// `usual` is the delimiter that the file's name suggests.
-pub(super) fn parse(file: &Text<'_>, usual: u8) -> Result<Option<Header>, Unread> {
+/// `usual_delimiter` is the one that the file's name suggests.
+pub(super) fn parse(file: &Text<'_>, usual_delimiter: u8) -> Result<Option<Header>, Unread> {
     let mut body = without_preamble(file.text);
     let preamble_bytes = file.text.len() - body.text.len();
     if !file.is_whole {
@@ -121,31 +124,32 @@ pub(super) fn parse(file: &Text<'_>, usual: u8) -> Result<Option<Header>, Unread
     }
 
     // Choose the delimiter, and find the first row below any titles.
-    let shape = body.delimiter.map_or_else(|| Shape::best(body, usual), |delimiter| Shape::of(body, delimiter));
+    let shape =
+        body.delimiter.map_or_else(|| Shape::best(body, usual_delimiter), |delimiter| Shape::of(body, delimiter));
     let title_rows = body.records(shape.delimiter).take(SHAPE_ROWS).position(|record| !shape.is_title(&record));
     let mut rows = body.records(shape.delimiter).skip(title_rows.unwrap_or(0));
-    let Some(mut first) = rows.next() else {
+    let Some(mut first_row) = rows.next() else {
         return if file.is_whole { Ok(None) } else { Err(Unread::invalid("its first line is too long")) };
     };
-    let start = preamble_bytes + first.position().map_or(0, |position| position.byte() as usize);
-    if first.len() + 1 == shape.filled_width {
+    let first_row_offset = preamble_bytes + first_row.position().map_or(0, |position| position.byte() as usize);
+    if first_row.len() + 1 == shape.filled_width {
         // R writes row names as a first column, but gives that column no field in the header. Add an empty one.
-        first = std::iter::once("").chain(&first).collect();
+        first_row = std::iter::once("").chain(&first_row).collect();
     }
-    if first.len() > MAX_COLUMNS {
+    if first_row.len() > MAX_COLUMNS {
         return Err(too_many_columns());
     }
 
     // Count the other rows, and infer the columns' types from them.
-    let mut types = vec![NULL; first.len()];
-    let mut count = 0;
+    let mut column_types = vec![NULL; first_row.len()];
+    let mut row_count = 0;
     let mut last_field_has_line_break = false;
     for record in rows {
         last_field_has_line_break = record.iter().next_back().is_some_and(|field| field.trim_end().contains('\n'));
-        if count < TYPE_ROWS {
-            widen(&mut types, &record);
+        if row_count < TYPE_ROWS {
+            widen(&mut column_types, &record);
         }
-        count += 1;
+        row_count += 1;
     }
     // An unclosed quote makes the parser take the rest of the file as one field.
     if file.is_whole && last_field_has_line_break && !body.text.trim_end().ends_with('"') {
@@ -153,23 +157,24 @@ pub(super) fn parse(file: &Text<'_>, usual: u8) -> Result<Option<Header>, Unread
     }
 
     // Decide whether the first row is the header or data, and record how the file must be read.
-    let has_header = is_header(&first, &types);
+    let has_header = is_header(&first_row, &column_types);
     if !has_header {
-        widen(&mut types, &first);
-        count += 1;
+        widen(&mut column_types, &first_row);
+        row_count += 1;
     }
-    let blank_bytes = file.text[start..].len() - file.text[start..].trim_start_matches(['\r', '\n']).len();
+    let blank_bytes =
+        file.text[first_row_offset..].len() - file.text[first_row_offset..].trim_start_matches(['\r', '\n']).len();
     let dialect = Dialect {
         delimiter: shape.delimiter.into(),
         encoding: file.encoding.map(str::to_owned),
-        skipped_lines: file.text[..start + blank_bytes].matches('\n').count() as u64,
+        skipped_lines: file.text[..first_row_offset + blank_bytes].matches('\n').count() as u64,
         has_header,
-        has_trailing_delimiter: shape.width > first.len(),
-        has_comments: body.has_comments && body.text.contains("\n#") && !first[0].starts_with('#'),
+        has_trailing_delimiter: shape.width > first_row.len(),
+        has_comments: body.has_comments && body.text.contains("\n#") && !first_row[0].starts_with('#'),
     };
-    let names = unique_names(first.iter().map(|name| if has_header { name.trim() } else { "" }).collect());
-    let columns = names.into_iter().zip(types).map(|(name, data_type)| Column::new(name, data_type)).collect();
-    Ok(Some(Header { columns, rows: Rows::Exact(count), dialect: Some(dialect) }))
+    let names = unique_names(first_row.iter().map(|name| if has_header { name.trim() } else { "" }).collect());
+    let columns = names.into_iter().zip(column_types).map(|(name, data_type)| Column::new(name, data_type)).collect();
+    Ok(Some(Header { columns, rows: Rows::Exact(row_count), dialect: Some(dialect) }))
 }
 
 /// Widens the inferred type of each column so that it also holds the value in `record`.
@@ -181,22 +186,24 @@ fn widen(types: &mut [&'static str], record: &StringRecord) {
 
 /// Whether the first row names the columns. It does if one of its fields is text where the other rows have numbers or
 /// times. If the other rows have only text, it does unless one of its fields looks like a value, such as a URL.
-fn is_header(first: &StringRecord, types: &[&str]) -> bool {
-    if is_row_of_years(first) {
+fn is_header(first_row: &StringRecord, column_types: &[&str]) -> bool {
+    if is_row_of_years(first_row) {
         return true;
     }
-    let typed = first.iter().zip(types).filter(|(_, column_type)| !matches!(**column_type, STRING | NULL));
-    let mut typed = typed.map(|(field, column_type)| (text_type(field), *column_type)).peekable();
-    if typed.peek().is_some() {
+    let typed_columns =
+        first_row.iter().zip(column_types).filter(|(_, column_type)| !matches!(**column_type, STRING | NULL));
+    let mut type_pairs = typed_columns.map(|(field, column_type)| (text_type(field), *column_type)).peekable();
+    if type_pairs.peek().is_some() {
         // pandas writes its index as a first column without a name.
-        let has_unnamed_index = first.get(0) == Some("") && types[0] == "int64";
-        return has_unnamed_index || typed.any(|(field_type, column_type)| wider(field_type, column_type) == STRING);
+        let has_unnamed_index = first_row.get(0) == Some("") && column_types[0] == "int64";
+        return has_unnamed_index
+            || type_pairs.any(|(field_type, column_type)| wider(field_type, column_type) == STRING);
     }
     // Dates, amounts and telephone numbers are often inferred as text, so recognise them by their digits.
     let is_digits = |field: &str| field.matches(char::is_numeric).count() > 2 && !field.contains(char::is_alphabetic);
-    let has_value = first.iter().any(|field| is_unlikely_name(field) || is_digits(field));
-    let is_only_row = types.iter().all(|column_type| *column_type == NULL);
-    let has_number = first.iter().any(|field| !matches!(text_type(field), STRING | NULL));
+    let has_value = first_row.iter().any(|field| is_unlikely_name(field) || is_digits(field));
+    let is_only_row = column_types.iter().all(|column_type| *column_type == NULL);
+    let has_number = first_row.iter().any(|field| !matches!(text_type(field), STRING | NULL));
     !(has_value || (is_only_row && has_number))
 }
 
@@ -211,19 +218,19 @@ fn is_row_of_years(row: &StringRecord) -> bool {
 
 /// Makes column names unique. An empty name becomes `column` and its zero-padded index, such as `column07`. A repeated
 /// name gets a suffix such as `_1`.
-fn unique_names(given: Vec<&str>) -> Vec<String> {
-    let digits = given.len().saturating_sub(1).to_string().len();
-    let mut taken = BTreeSet::new();
-    let mut repeats: BTreeMap<String, usize> = BTreeMap::new();
-    let unique = |(index, given): (usize, &str)| {
-        let base = if given.is_empty() { format!("column{index:0digits$}") } else { given.to_owned() };
+fn unique_names(given_names: Vec<&str>) -> Vec<String> {
+    let digits = given_names.len().saturating_sub(1).to_string().len();
+    let mut taken_names = BTreeSet::new();
+    let mut repeats_by_name: BTreeMap<String, usize> = BTreeMap::new();
+    let make_unique = |(index, given_name): (usize, &str)| {
+        let base = if given_name.is_empty() { format!("column{index:0digits$}") } else { given_name.to_owned() };
         let mut name = base.clone();
-        while !taken.insert(name.clone()) {
-            let repeat = repeats.entry(base.clone()).or_default();
+        while !taken_names.insert(name.clone()) {
+            let repeat = repeats_by_name.entry(base.clone()).or_default();
             *repeat += 1;
             name = format!("{base}_{repeat}");
         }
         name
     };
-    given.into_iter().enumerate().map(unique).collect()
+    given_names.into_iter().enumerate().map(make_unique).collect()
 }

@@ -28,11 +28,11 @@ pub(super) fn parse(file: &Text<'_>) -> Result<Option<Header>, Unread> {
     let text = if file.is_whole { file.text } else { file.text.rfind('\n').map_or("", |end| &file.text[..end]) };
     // For each key: its position in the order of first appearance, and its inferred type.
     let mut keys: BTreeMap<String, (usize, &str)> = BTreeMap::new();
-    let mut count = 0;
-    let mut fields = 0;
+    let mut row_count = 0;
+    let mut field_count = 0;
     for (index, line) in text.lines().enumerate().filter(|(_, line)| !line.trim().is_empty()) {
-        count += 1;
-        if count > TYPE_ROWS {
+        row_count += 1;
+        if row_count > TYPE_ROWS {
             continue;
         }
         let line = without_python_numbers(line);
@@ -41,25 +41,25 @@ pub(super) fn parse(file: &Text<'_>) -> Result<Option<Header>, Unread> {
         let mut members: Vec<_> = object.into_iter().collect();
         // The map has sorted the keys. The values borrow from the line, so their addresses restore its order.
         members.sort_by_key(|(_, value)| value.get().as_ptr());
-        fields += members.len();
+        field_count += members.len();
         for (key, value) in members {
             let position = keys.len();
             let (_, column_type) = keys.entry(key).or_insert((position, NULL));
             *column_type = wider(column_type, json_type(value.get()));
         }
     }
-    if count == 0 {
+    if row_count == 0 {
         return if file.is_whole { Ok(None) } else { Err(Unread::invalid("its first line is too long")) };
     }
     // If the keys look like data, the objects are maps and form a single column. That is so if there are many keys and
     // the average row has less than a tenth of them, or if a key is unlikely as a name.
-    let is_sparse = keys.len() > MAX_KEYS && fields * 10 < keys.len() * count.min(TYPE_ROWS) as usize;
+    let is_sparse = keys.len() > MAX_KEYS && field_count * 10 < keys.len() * row_count.min(TYPE_ROWS) as usize;
     let is_map = is_sparse || keys.keys().any(|key| is_unlikely_name(key));
     let mut keys: Vec<_> = keys.into_iter().collect();
     keys.sort_by_key(|(_, (position, _))| *position);
     let columns = keys.into_iter().map(|(name, (_, data_type))| Column::new(name, data_type));
     let columns = if is_map { vec![Column::new("json", "map")] } else { columns.collect() };
-    Ok(Some(Header { columns, rows: Rows::Exact(count), dialect: None }))
+    Ok(Some(Header { columns, rows: Rows::Exact(row_count), dialect: None }))
 }
 
 /// Replaces `NaN` and `Infinity`, which Python writes but JSON does not allow, with an ordinary float. Matches inside

@@ -23,16 +23,20 @@ struct Tensor {
 pub(super) fn read(file: &SourceFile<'_>) -> Result<Header, Unread> {
     let damaged = || Unread::invalid("its safetensors header is damaged, or it is in another format");
     let mut head = file.read(0, HEAD_BYTES)?;
-    let length = head.first_chunk::<8>().filter(|_| head.get(8) == Some(&b'{')).ok_or_else(damaged)?;
-    let end = u64::from_le_bytes(*length).saturating_add(8);
-    check_length("header", end, file.size())?;
-    let _exclusive = exclusively();
-    if end > head.len() as u64 {
-        head = file.read(0, end)?;
+    if head.get(8) != Some(&b'{') {
+        return Err(damaged());
     }
-    let tensors: BTreeMap<String, Tensor> = serde_json::from_slice(&head[8..end as usize]).map_err(|_| damaged())?;
+    let length_field = head.first_chunk::<8>().ok_or_else(damaged)?;
+    let header_end = u64::from_le_bytes(*length_field).saturating_add(8);
+    check_length("header", header_end, file.size())?;
+    let _exclusive = exclusively();
+    if header_end > head.len() as u64 {
+        head = file.read(0, header_end)?;
+    }
+    let tensors: BTreeMap<String, Tensor> =
+        serde_json::from_slice(&head[8..header_end as usize]).map_err(|_| damaged())?;
     // An entry without a type or shape, such as `__metadata__`, is not a tensor and is skipped.
-    let column =
+    let to_column =
         |(name, tensor): (String, Tensor)| Some(Column::new(name, format!("{}{:?}", tensor.dtype?, tensor.shape?)));
-    Ok(Header { columns: tensors.into_iter().filter_map(column).collect(), rows: Rows::Unknown, dialect: None })
+    Ok(Header { columns: tensors.into_iter().filter_map(to_column).collect(), rows: Rows::Unknown, dialect: None })
 }

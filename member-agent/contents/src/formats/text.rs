@@ -63,16 +63,18 @@ fn is_web_page(text: &str) -> bool {
 /// file.
 fn decompress(head: &[u8], is_whole: bool) -> Result<(Cow<'_, [u8]>, u64), Unread> {
     let damaged = |_| Unread::invalid("it cannot be decompressed: it is damaged or incomplete");
-    let mut rest = head;
+    let mut unread_input = head;
     let decoder: Box<dyn Read + '_> = match head {
-        [0x1f, 0x8b, ..] => Box::new(flate2::bufread::MultiGzDecoder::new(&mut rest)),
-        [b'B', b'Z', b'h', b'1'..=b'9', 0x31 | 0x17, ..] => Box::new(bzip2::bufread::MultiBzDecoder::new(&mut rest)),
+        [0x1f, 0x8b, ..] => Box::new(flate2::bufread::MultiGzDecoder::new(&mut unread_input)),
+        [b'B', b'Z', b'h', b'1'..=b'9', 0x31 | 0x17, ..] => {
+            Box::new(bzip2::bufread::MultiBzDecoder::new(&mut unread_input))
+        }
         [0xfd, b'7', b'z', b'X', b'Z', 0, ..] => {
-            Box::new(lzma_rust2::XzReader::new_mem_limit(&mut rest, true, 1 << (MAX_WINDOW_LOG - 10)))
+            Box::new(lzma_rust2::XzReader::new_mem_limit(&mut unread_input, true, 1 << (MAX_WINDOW_LOG - 10)))
         }
         // The magic number of a zstd frame, or of a skippable frame.
         [0x28, 0xb5, 0x2f, 0xfd, ..] | [0x50..=0x5f, 0x2a, 0x4d, 0x18, ..] => {
-            let mut decoder = zstd::Decoder::with_buffer(&mut rest).map_err(damaged)?;
+            let mut decoder = zstd::Decoder::with_buffer(&mut unread_input).map_err(damaged)?;
             decoder.window_log_max(MAX_WINDOW_LOG).map_err(damaged)?;
             Box::new(decoder)
         }
@@ -83,14 +85,14 @@ fn decompress(head: &[u8], is_whole: bool) -> Result<(Cow<'_, [u8]>, u64), Unrea
     };
     let mut text = Vec::new();
     let outcome = read_in_steps(decoder.take(MAX_TEXT_BYTES), &mut text);
-    let consumed = (head.len() - rest.len()) as u64;
+    let consumed_bytes = (head.len() - unread_input.len()) as u64;
     match outcome {
         // The text was cut off at the limit, so never report the whole input as consumed, even if the decoder took it
         // all.
-        Ok(()) if text.len() as u64 == MAX_TEXT_BYTES => Ok((text.into(), consumed.min(head.len() as u64 - 1))),
+        Ok(()) if text.len() as u64 == MAX_TEXT_BYTES => Ok((text.into(), consumed_bytes.min(head.len() as u64 - 1))),
         Ok(()) => Ok((text.into(), head.len() as u64)),
         // An error is expected when only the beginning of the compressed file was read.
-        Err(_) if !is_whole && !text.is_empty() => Ok((text.into(), consumed)),
+        Err(_) if !is_whole && !text.is_empty() => Ok((text.into(), consumed_bytes)),
         Err(error) => Err(damaged(error)),
     }
 }

@@ -54,14 +54,14 @@ pub(crate) fn check_schema(footer: &[u8]) -> Result<(), Unread> {
 /// library refuses, although other readers accept the file.
 pub(super) fn without_row_groups(footer: &[u8]) -> Option<(Vec<u8>, u64)> {
     let mut input = Input(footer);
-    let mut id = 0;
-    while let Some(kind) = input.field(&mut id)? {
-        if (id, kind) == (ROW_GROUPS, LIST) {
-            let before = &footer[..footer.len() - input.0.len()];
-            let (_, count) = input.list()?;
-            let rows = (0..count).try_fold(0, |rows: u64, _| Some(rows.saturating_add(input.row_group()?)))?;
+    let mut field_id = 0;
+    while let Some(kind) = input.field(&mut field_id)? {
+        if (field_id, kind) == (ROW_GROUPS, LIST) {
+            let bytes_before = &footer[..footer.len() - input.0.len()];
+            let (_, group_count) = input.list()?;
+            let rows = (0..group_count).try_fold(0, |rows: u64, _| Some(rows.saturating_add(input.row_group()?)))?;
             // The byte `STRUCT` alone is the header of a list of zero structs.
-            return Some(([before, &[STRUCT], input.0].concat(), rows));
+            return Some(([bytes_before, &[STRUCT], input.0].concat(), rows));
         }
         input.skip(kind, 0)?;
     }
@@ -72,25 +72,25 @@ pub(super) fn without_row_groups(footer: &[u8]) -> Option<(Vec<u8>, u64)> {
 /// first, each with the number of its children.
 fn check_elements(input: &mut Input<'_>) -> Result<(), Unread> {
     let damaged = || Unread::invalid(DAMAGED);
-    let (_, count) = input.list().ok_or_else(damaged)?;
+    let (_, element_count) = input.list().ok_or_else(damaged)?;
     // A column that is a list or a map takes up to four schema elements.
-    if count > 4 * MAX_COLUMNS as u64 {
+    if element_count > 4 * MAX_COLUMNS as u64 {
         return Err(too_many_columns());
     }
     // For each open group: the children that are still to come, and the length of its path.
     let mut open_groups: Vec<(i64, u64)> = Vec::new();
-    let mut path_bytes = 0;
-    for _ in 0..count {
+    let mut total_path_bytes = 0;
+    for _ in 0..element_count {
         let (name_bytes, children) = input.element().ok_or_else(damaged)?;
         while open_groups.pop_if(|(children_left, _)| *children_left == 0).is_some() {}
-        let mut path = name_bytes + NAME_OVERHEAD;
-        if let Some((children_left, parent_path)) = open_groups.last_mut() {
+        let mut path_length = name_bytes + NAME_OVERHEAD;
+        if let Some((children_left, parent_path_length)) = open_groups.last_mut() {
             *children_left -= 1;
-            path += *parent_path;
+            path_length += *parent_path_length;
         }
-        path_bytes += path;
-        open_groups.extend((children > 0).then_some((children, path)));
-        if open_groups.len() > MAX_DEPTH || path_bytes > MAX_PATH_BYTES {
+        total_path_bytes += path_length;
+        open_groups.extend((children > 0).then_some((children, path_length)));
+        if open_groups.len() > MAX_DEPTH || total_path_bytes > MAX_PATH_BYTES {
             return Err(Unread::invalid("its schema is nested too deeply, or its names are too long"));
         }
     }
@@ -189,23 +189,25 @@ impl Input<'_> {
     /// Skips one value of the Thrift type `kind`. `depth` counts the lists and structs around it, to bound the
     /// recursion.
     fn skip(&mut self, kind: u8, depth: usize) -> Option<()> {
+        if depth > MAX_DEPTH {
+            return None;
+        }
         match kind {
-            _ if depth > MAX_DEPTH => return None,
             TRUE | FALSE => {}
             BYTE => _ = self.byte()?,
             I16 | I32 | I64 => _ = self.unsigned()?,
             DOUBLE => _ = self.advance(8)?,
             BINARY => _ = self.binary()?,
             LIST | SET => {
-                let (element, count) = self.list()?;
+                let (element_kind, count) = self.list()?;
                 // In a list, a boolean takes a byte of its own.
-                let element = if matches!(element, TRUE | FALSE) { BYTE } else { element };
-                (0..count).try_for_each(|_| self.skip(element, depth + 1))?;
+                let element_kind = if matches!(element_kind, TRUE | FALSE) { BYTE } else { element_kind };
+                (0..count).try_for_each(|_| self.skip(element_kind, depth + 1))?;
             }
             STRUCT => {
-                let mut id = 0;
-                while let Some(field) = self.field(&mut id)? {
-                    self.skip(field, depth + 1)?;
+                let mut field_id = 0;
+                while let Some(field_kind) = self.field(&mut field_id)? {
+                    self.skip(field_kind, depth + 1)?;
                 }
             }
             _ => return None,

@@ -9,10 +9,12 @@ pub(super) const STRING: &str = "string";
 /// Infers the narrowest column type for a value that is written as text, such as `int64` for `42`.
 pub(crate) fn text_type(value: &str) -> &'static str {
     let value = value.trim();
-    let digits = value.strip_prefix(['-', '+']).unwrap_or(value).as_bytes();
-    match digits {
-        // These are pandas' usual marks of a missing value.
-        _ if matches!(value, "" | "NA" | "N/A" | "n/a" | "#N/A" | "NaN" | "nan" | "null" | "NULL" | "None") => NULL,
+    // These are pandas' usual marks of a missing value.
+    if matches!(value, "" | "NA" | "N/A" | "n/a" | "#N/A" | "NaN" | "nan" | "null" | "NULL" | "None") {
+        return NULL;
+    }
+    let unsigned_bytes = value.strip_prefix(['-', '+']).unwrap_or(value).as_bytes();
+    match unsigned_bytes {
         [_, _, _, _, b'-', _, _, b'-', _, _] if value.parse::<Date>().is_ok() => "date",
         [_, _, _, _, b'-', _, _, b'-', _, _, b' ' | b'T', ..] if is_timestamp(value) => "timestamp",
         [_, _, b':', _, _, b':', ..] if value.parse::<Time>().is_ok() => "time",

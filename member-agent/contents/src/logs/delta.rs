@@ -90,8 +90,8 @@ impl Log {
 
     /// Describes the table by replaying its log, from the newest commit back to the checkpoint.
     pub fn read(&self, sources: &Sources) -> Result<Table, Unread> {
-        let first = self.checkpoint.as_ref().map_or(0, |(version, _)| version + 1);
-        let has_no_gap = self.commits.iter().zip(first..).all(|((version, _), expected)| *version == expected);
+        let first_commit = self.checkpoint.as_ref().map_or(0, |(version, _)| version + 1);
+        let has_no_gap = self.commits.iter().zip(first_commit..).all(|((version, _), expected)| *version == expected);
         let mut replay = Replay { is_complete: has_no_gap, rows: Some(0), ..Replay::default() };
         for (_, file) in self.commits.iter().rev().chain(&self.checkpoint) {
             // The files cannot be counted any more and the schema is known, so older entries would add nothing.
@@ -102,7 +102,7 @@ impl Log {
             match whole_file::read(sources, file).and_then(|bytes| replay.read(bytes)) {
                 // Once the schema is known, a damaged or oversized log file only costs the counts.
                 Err(Unread::Invalid(_)) if replay.metadata.is_some() => replay.is_complete = false,
-                read => read?,
+                result => result?,
             }
         }
         replay.table()
@@ -169,27 +169,26 @@ impl Replay {
             return;
         }
         // Delta identifies an entry by its path together with its deletion vector, so one file can be several entries.
-        let mut is_first = |file: &FileAction| {
+        let mut mark_if_unseen = |file: &FileAction| {
             let vector = &file.deletion_vector;
             let id = format!("{} {} {}", file.path, vector["pathOrInlineDv"], vector["offset"]);
             self.decided.insert(Digest::of(id.as_bytes()))
         };
         // Record a removal, so that the older action that added the file is ignored.
-        action.remove.as_ref().map(&mut is_first);
-        let Some(file) = action.add.filter(is_first) else { return };
+        action.remove.as_ref().map(&mut mark_if_unseen);
+        let Some(file) = action.add.filter(mark_if_unseen) else { return };
         self.files += 1;
         self.bytes = self.bytes.saturating_add(file.size.unwrap_or(0));
         // Identify the file's partition by a hash of its sorted values.
-        let mut values: Vec<_> = file.partition_values.as_object().into_iter().flatten().collect();
-        values.sort_by_key(|(name, _)| *name);
-        self.partitions.insert(Digest::of(format!("{values:?}").as_bytes()));
+        let mut partition_values: Vec<_> = file.partition_values.as_object().into_iter().flatten().collect();
+        partition_values.sort_by_key(|(name, _)| *name);
+        self.partitions.insert(Digest::of(format!("{partition_values:?}").as_bytes()));
         // Count the file's rows without its deleted ones. One file without statistics makes the total unknown.
         let statistics = file.stats.and_then(|text| serde_json::from_str::<Statistics>(&text).ok());
-        let deleted = file.deletion_vector["cardinality"].as_u64().unwrap_or(0);
-        self.rows = self
-            .rows
-            .zip(statistics)
-            .map(|(rows, added)| rows.saturating_add(added.num_records.saturating_sub(deleted)));
+        let deleted_rows = file.deletion_vector["cardinality"].as_u64().unwrap_or(0);
+        self.rows = self.rows.zip(statistics).map(|(rows, file_statistics)| {
+            rows.saturating_add(file_statistics.num_records.saturating_sub(deleted_rows))
+        });
     }
 
     /// Describes the table. The counts are left out unless the whole log was replayed.
@@ -197,7 +196,7 @@ impl Replay {
         let metadata = self.metadata.ok_or_else(|| Unread::invalid("the end of its Delta log has no schema"))?;
         let schema: Value = serde_json::from_str(&metadata.schema_string).map_err(damaged)?;
         let is_partition = |field: &Value| metadata.partition_columns.iter().any(|name| field["name"] == **name);
-        let rows = self.rows.filter(|_| self.is_complete);
+        let rows = if self.is_complete { self.rows } else { None };
         let has_partitions = self.is_complete && !metadata.partition_columns.is_empty();
         let note = match (self.is_complete, rows) {
             (false, _) => "its log is too long or has gaps, so the live rows are not counted",

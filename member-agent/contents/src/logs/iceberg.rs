@@ -70,16 +70,19 @@ impl Log {
     /// Describes the table from the metadata file with the highest number. If the file modified last belongs to a newer
     /// table that was created in the same place, that file is used instead.
     pub fn read(&self, sources: &Sources) -> Result<Table, Unread> {
-        let (_, newest) = self.newest.as_ref().ok_or_else(damaged)?;
+        let (_, highest_numbered) = self.newest.as_ref().ok_or_else(damaged)?;
         let _exclusive = exclusively();
-        let mut metadata = Metadata::read(sources, newest)?;
-        if let Some(file) = self.last_written.as_ref().filter(|(path, _)| *path != newest.0) {
-            let other = Metadata::read(sources, file)?;
-            if other.table_uuid != metadata.table_uuid && other.last_updated_ms > metadata.last_updated_ms {
-                metadata = other;
+        let mut metadata = Metadata::read(sources, highest_numbered)?;
+        if let Some(file) = self.last_written.as_ref().filter(|(path, _)| *path != highest_numbered.0) {
+            let last_written_metadata = Metadata::read(sources, file)?;
+            if last_written_metadata.table_uuid != metadata.table_uuid
+                && last_written_metadata.last_updated_ms > metadata.last_updated_ms
+            {
+                metadata = last_written_metadata;
             }
         }
-        Some(metadata.table()).filter(|table| !table.columns.is_empty()).ok_or_else(damaged)
+        let table = metadata.table();
+        if table.columns.is_empty() { Err(damaged()) } else { Ok(table) }
     }
 }
 
@@ -105,19 +108,24 @@ impl Metadata {
     fn table(&self) -> Table {
         let schema = self.schemas.iter().find(|schema| schema["schema-id"].as_i64() == self.current_schema_id);
         let spec = self.partition_specs.iter().find(|spec| spec["spec-id"].as_i64() == self.default_spec_id);
-        let partitioning = spec.and_then(|spec| spec["fields"].as_array()).map_or(&[][..], Vec::as_slice);
-        let is_partition =
-            |field: &Value| partitioning.iter().any(|by| by["source-id"] == field["id"] && by["transform"] != "void");
+        let partition_fields = spec.and_then(|spec| spec["fields"].as_array()).map_or(&[][..], Vec::as_slice);
+        let is_partition = |field: &Value| {
+            partition_fields.iter().any(|partition_field| {
+                partition_field["source-id"] == field["id"] && partition_field["transform"] != "void"
+            })
+        };
         let snapshot = self.snapshots.iter().find(|snapshot| Some(snapshot.snapshot_id) == self.current_snapshot_id);
         // A table without a snapshot is empty.
-        let total = |name: &str| snapshot.map_or(Some(0), |snapshot| snapshot.summary.get(name)?.parse::<u64>().ok());
+        let snapshot_total =
+            |name: &str| snapshot.map_or(Some(0), |snapshot| snapshot.summary.get(name)?.parse::<u64>().ok());
         // The total includes rows that delete files have removed, so it is valid only if there are no such files.
-        let rows = total("total-records").filter(|_| total("total-delete-files").unwrap_or(0) == 0);
+        let has_delete_files = snapshot_total("total-delete-files").unwrap_or(0) > 0;
+        let rows = if has_delete_files { None } else { snapshot_total("total-records") };
         let note = if rows.is_some() { "" } else { "its metadata does not tell how many rows are live" };
         Table {
             format: "iceberg".to_owned(),
-            files: total("total-data-files"),
-            bytes: total("total-files-size"),
+            files: snapshot_total("total-data-files"),
+            bytes: snapshot_total("total-files-size"),
             rows,
             columns: nested_types::columns(schema.unwrap_or(&self.schema), is_partition),
             note: note.to_owned(),
