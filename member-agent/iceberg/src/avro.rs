@@ -96,16 +96,16 @@ fn strip_to_layout(schema: &mut Json) {
     match schema {
         Json::Array(items) => items.iter_mut().for_each(strip_to_layout),
         Json::Object(object) => {
-            let layout = ["type", "name", "namespace", "fields", "items", "values", "size", "symbols"];
-            object.retain(|key, _| layout.contains(&key.as_str()));
+            let layout_keys = ["type", "name", "namespace", "fields", "items", "values", "size", "symbols"];
+            object.retain(|key, _| layout_keys.contains(&key.as_str()));
             let is_valid = |name: &str| {
                 name.starts_with(|c: char| c.is_ascii_alphabetic())
                     && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_')
             };
             let fields = object.get_mut("fields").and_then(Json::as_array_mut).into_iter().flatten();
-            for (at, name) in fields.filter_map(|field| field.get_mut("name")).enumerate() {
+            for (index, name) in fields.filter_map(|field| field.get_mut("name")).enumerate() {
                 if !name.as_str().is_some_and(is_valid) {
-                    *name = json!(format!("_{at}"));
+                    *name = json!(format!("_{index}"));
                 }
             }
             object.values_mut().for_each(strip_to_layout);

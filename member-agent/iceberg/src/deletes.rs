@@ -32,12 +32,12 @@ pub(crate) type Positions = BTreeMap<String, Vec<i64>>;
 pub(crate) fn rewrite(data: Bytes, mapping: &Mapping<'_>) -> Parsed<(Vec<u8>, [String; 2])> {
     // Keep a path that cannot be mapped as it is: the row may name a data file that is no longer in the table, and that
     // was stored outside the dataset.
-    let moved = |uri: String| mapping.moved(&uri).unwrap_or(uri);
+    let move_uri = |uri: String| mapping.moved(&uri).unwrap_or(uri);
     if data.starts_with(avro::MAGIC) {
         let mut file = AvroFile::parse(&data)?;
         let mut rows = Vec::new();
         for mut row in std::mem::take(&mut file.records) {
-            let uri = moved(avro::text(&mut row, "file_path").ok_or("a row has no file_path")?);
+            let uri = move_uri(avro::text(&mut row, "file_path").ok_or("a row has no file_path")?);
             avro::set(&mut row, "file_path", uri.as_str());
             rows.push(((uri, avro::number(&mut row, "pos")), row));
         }
@@ -50,29 +50,29 @@ pub(crate) fn rewrite(data: Bytes, mapping: &Mapping<'_>) -> Parsed<(Vec<u8>, [S
         return Err("position deletes must be Parquet or Avro, and not encrypted".into());
     }
     let mut positions = Positions::new();
-    for (uri, more) in read_parquet(data)? {
-        positions.entry(moved(uri)).or_default().extend(more);
+    for (uri, file_positions) in read_parquet(data)? {
+        positions.entry(move_uri(uri)).or_default().extend(file_positions);
     }
     positions.values_mut().for_each(|positions| positions.sort_unstable());
     let bounds = [positions.keys().next(), positions.keys().next_back()].map(|uri| uri.cloned().unwrap_or_default());
     Ok((write_parquet(&positions)?, bounds))
 }
 
-/// Calls `each` with every non-null value of a column. A missing column has no values.
+/// Calls `visit` with every non-null value of a column. A missing column has no values.
 pub(crate) fn for_each_value<T: DataType>(
     file: &SerializedFileReader<Bytes>,
     column: &str,
-    mut each: impl FnMut(T::T) -> Parsed<()>,
+    mut visit: impl FnMut(T::T) -> Parsed<()>,
 ) -> Parsed<()> {
     let columns = file.metadata().file_metadata().schema_descr().columns();
-    let Some(at) = columns.iter().position(|other| other.path().string() == column) else { return Ok(()) };
+    let Some(column_index) = columns.iter().position(|other| other.path().string() == column) else { return Ok(()) };
     for group in 0..file.num_row_groups() {
-        let reader = T::get_column_reader(file.get_row_group(group)?.get_column_reader(at)?);
+        let reader = T::get_column_reader(file.get_row_group(group)?.get_column_reader(column_index)?);
         let mut reader = reader.ok_or_else(|| format!("the column {column} has the wrong type"))?;
         let mut values = Vec::new();
         // The two throwaway vectors receive the definition and repetition levels. `.0` is the number of records read.
         while reader.read_records(BATCH_ROWS, Some(&mut Vec::new()), Some(&mut Vec::new()), &mut values)?.0 > 0 {
-            values.drain(..).try_for_each(&mut each)?;
+            values.drain(..).try_for_each(&mut visit)?;
         }
     }
     Ok(())
@@ -89,12 +89,14 @@ pub(crate) fn read_parquet(data: Bytes) -> Parsed<Positions> {
         Ok(())
     })?;
     // The columns are read one after the other, so pair each path with the position of the same row.
-    let mut unpaired = all_positions.iter();
+    let mut unpaired_positions = all_positions.iter();
     for_each_value::<ByteArrayType>(&file, "file_path", |uri| {
-        positions.entry(uri.as_utf8()?.to_owned()).or_default().push(*unpaired.next().ok_or(INCOMPLETE)?);
+        positions.entry(uri.as_utf8()?.to_owned()).or_default().push(*unpaired_positions.next().ok_or(INCOMPLETE)?);
         Ok(())
     })?;
-    if unpaired.next().is_some() || i64::try_from(all_positions.len())? != file.metadata().file_metadata().num_rows() {
+    if unpaired_positions.next().is_some()
+        || i64::try_from(all_positions.len())? != file.metadata().file_metadata().num_rows()
+    {
         return Err(INCOMPLETE.into());
     }
     Ok(positions)

@@ -36,36 +36,36 @@ pub fn check_delta(files: &dyn Files, log: &[String], root: &str) -> Result<Delt
     let checkpoint_version =
         |path: &str| split_name(path).1.split_once(".checkpoint.").map(|(version, _)| version.to_owned());
     let first_checkpoint = log.iter().filter_map(|path| checkpoint_version(path)).min();
-    let mut unread: Vec<String> = log
+    let mut unread_paths: Vec<String> = log
         .iter()
         .filter(|path| checkpoint_version(path).is_none() || checkpoint_version(path) == first_checkpoint)
         .cloned()
         .collect();
     let mut uses_file_times = false;
-    while let Some(path) = unread.pop() {
+    while let Some(path) = unread_paths.pop() {
         // Scan one file for absolute paths outside the dataset, and queue the sidecar files that it names.
-        let mut outside = None;
-        let mut has_time = false;
-        let mut is_managed = false;
+        let mut outside_uri = None;
+        let mut has_timestamp = false;
+        let mut is_catalog_managed = false;
         let visit = |column: &str, value: &str| {
-            has_time |= column == TIME;
-            is_managed |= column == FEATURES && BY_CATALOG.contains(&value);
+            has_timestamp |= column == TIME;
+            is_catalog_managed |= column == FEATURES && BY_CATALOG.contains(&value);
             let has_scheme =
                 value.split_once(":/").is_some_and(|(scheme, _)| scheme.chars().all(|c| c.is_ascii_alphanumeric()));
             // Do not mistake an inline deletion vector for a path. Its Z85 text can contain colons and slashes, but
             // never an underscore, so a value in that column counts as a path only with an underscore or `.bin`.
-            let is_absolute = (has_scheme || value.starts_with('/'))
-                && (column != VECTOR || value.contains('_') || value.ends_with(".bin"));
+            let is_path = column != VECTOR || value.contains('_') || value.ends_with(".bin");
+            let is_absolute = is_path && (has_scheme || value.starts_with('/'));
             if is_absolute && below(root, value).is_none() {
-                outside.get_or_insert_with(|| value.to_owned());
+                outside_uri.get_or_insert_with(|| value.to_owned());
             } else if column == SIDECAR {
-                unread.push(format!("{}_sidecars/{}", split_name(&path).0, split_name(value).1));
+                unread_paths.push(format!("{}_sidecars/{}", split_name(&path).0, split_name(value).1));
             }
         };
         in_file(&path, for_each_path(files.read(&path)?, visit))?;
-        if let Some(uri) = outside {
+        if let Some(uri) = outside_uri {
             return Err(Error(format!("its Delta log has the absolute path {uri} in {}", split_name(&path).1)));
-        } else if is_managed {
+        } else if is_catalog_managed {
             return Err(Error(
                 "a catalog manages its commits, so the copy may lack some and cannot be opened by its path".into(),
             ));
@@ -73,7 +73,7 @@ pub fn check_delta(files: &dyn Files, log: &[String], root: &str) -> Result<Delt
         // The time of a commit without its own timestamp is that of its file.
         let is_commit =
             || checkpoint_version(&path).is_none() && path.ends_with(".json") && !path.contains("/_sidecars/");
-        uses_file_times |= !has_time && is_commit();
+        uses_file_times |= !has_timestamp && is_commit();
     }
     Ok(DeltaLog { uses_file_times })
 }

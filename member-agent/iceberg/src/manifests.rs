@@ -53,27 +53,31 @@ impl<'a> Rewriter<'a> {
     /// missing.
     pub(crate) fn rewrite(&mut self, kind: Kind, uri: &str, is_needed: bool) -> Result<Rewritten, Error> {
         let path = self.mapping.path(uri)?;
-        if let Some(done) = self.done.get(&path) {
-            return Ok(done.clone());
+        if let Some(earlier_result) = self.done.get(&path) {
+            return Ok(earlier_result.clone());
         }
         if !self.exists(&path, is_needed)? {
             return Ok(Rewritten { uri: self.mapping.uri(&path), ..Rewritten::default() });
         }
-        let old = self.files.read(&path)?;
+        let old_data = self.files.read(&path)?;
         let new_path = self.mapping.rewritten(&path);
-        let mut growth = 0_i64;
+        let mut growth_bytes = 0_i64;
         let (data, bounds) = if matches!(kind, Kind::Deletes) {
-            in_file(&path, deletes::rewrite(old, self.mapping))?
+            in_file(&path, deletes::rewrite(old_data, self.mapping))?
         } else {
-            let mut file = in_file(&path, AvroFile::parse(&old))?;
-            let edit = if matches!(kind, Kind::List) { Self::list_entry } else { Self::manifest_entry };
+            let mut file = in_file(&path, AvroFile::parse(&old_data))?;
+            let rewrite_entry = if matches!(kind, Kind::List) { Self::list_entry } else { Self::manifest_entry };
             for record in &mut file.records {
-                growth = growth.saturating_add(edit(self, record, is_needed)?);
+                growth_bytes = growth_bytes.saturating_add(rewrite_entry(self, record, is_needed)?);
             }
             (in_file(&path, file.encode())?, Default::default())
         };
-        let rewritten =
-            Rewritten { uri: self.mapping.uri(&new_path), size: i64::try_from(data.len()).ok(), growth, bounds };
+        let rewritten = Rewritten {
+            uri: self.mapping.uri(&new_path),
+            size: i64::try_from(data.len()).ok(),
+            growth: growth_bytes,
+            bounds,
+        };
         self.files.write(&new_path, &path, data.into())?;
         self.done.insert(path, rewritten.clone());
         Ok(rewritten)
@@ -108,8 +112,8 @@ impl<'a> Rewriter<'a> {
             Err(_) if !is_live => return Ok(0),
             path => path?,
         };
-        if let Some(Ok(moved)) = avro::text(file, "referenced_data_file").map(|uri| self.mapping.moved(&uri)) {
-            avro::set(file, "referenced_data_file", moved);
+        if let Some(Ok(new_uri)) = avro::text(file, "referenced_data_file").map(|uri| self.mapping.moved(&uri)) {
+            avro::set(file, "referenced_data_file", new_uri);
         }
         // Other files than position deletes are not rewritten, so only their path changes.
         if avro::number(file, "content") != Some(POSITION_DELETES) {

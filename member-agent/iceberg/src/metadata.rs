@@ -155,10 +155,10 @@ fn find_candidates<'a>(
     let mut paths: Vec<&String> = paths.iter().collect();
     paths.sort_by_key(|path| std::cmp::Reverse((version(path), *path)));
     let mut candidates = Vec::<Metadata<'a>>::new();
-    let mut relocated = Vec::<Relocated>::new();
+    let mut relocations = Vec::<Relocated>::new();
     // Track the files that appear in a later file's metadata log, and the highest version seen for each table uuid.
-    let mut superseded = BTreeSet::new();
-    let mut highest = HashMap::new();
+    let mut superseded_names = BTreeSet::new();
+    let mut highest_rank_by_table = HashMap::new();
     // Without version numbers any file may be the current one, so all files are read.
     let has_numbers = paths.iter().all(|path| !is_unnumbered(split_name(path).1));
     let rank = |path: &str| if has_numbers { version(path) } else { 0 };
@@ -166,7 +166,7 @@ fn find_candidates<'a>(
         for &path in same_version {
             let (directory, name) = split_name(path);
             // Once there is a candidate, read only files that share their version with another and are not superseded.
-            if !candidates.is_empty() && (same_version.len() == 1 || superseded.contains(name)) {
+            if !candidates.is_empty() && (same_version.len() == 1 || superseded_names.contains(name)) {
                 continue;
             }
             let metadata = match in_file(path, Metadata::parse(path, &files.read(path)?)) {
@@ -176,13 +176,16 @@ fn find_candidates<'a>(
                 metadata => metadata?,
             };
             let json = &metadata.json;
-            let written_to = metadata.directory();
+            let written_directory = metadata.directory();
             // This file was written at the new location, by a relocation or because the table was always there.
-            if below(root, &written_to).as_deref() == directory.strip_suffix('/') {
+            if below(root, &written_directory).as_deref() == directory.strip_suffix('/') {
                 match json["properties"][RELOCATED_FROM].as_str() {
-                    None if candidates.is_empty() && relocated.is_empty() => return Ok((candidates, relocated)),
-                    Some(from) if relocated.iter().all(|done| done.from != from) => {
-                        relocated.push(Relocated { metadata: format!("{written_to}/{name}"), from: from.to_owned() });
+                    None if candidates.is_empty() && relocations.is_empty() => return Ok((candidates, relocations)),
+                    Some(original_name) if relocations.iter().all(|relocation| relocation.from != original_name) => {
+                        relocations.push(Relocated {
+                            metadata: format!("{written_directory}/{name}"),
+                            from: original_name.to_owned(),
+                        });
                     }
                     _ => {}
                 }
@@ -190,8 +193,10 @@ fn find_candidates<'a>(
             }
             // This file is from the old location. It is a candidate if it has the highest version of its table.
             let log = json["metadata-log"].as_array().into_iter().flatten();
-            superseded.extend(log.filter_map(|entry| Some(split_name(entry["metadata-file"].as_str()?).1.to_owned())));
-            if *highest.entry(json["table-uuid"].to_string()).or_insert(rank(path)) == rank(path) {
+            superseded_names
+                .extend(log.filter_map(|entry| Some(split_name(entry["metadata-file"].as_str()?).1.to_owned())));
+            let highest_rank = *highest_rank_by_table.entry(json["table-uuid"].to_string()).or_insert(rank(path));
+            if rank(path) == highest_rank {
                 candidates.push(metadata);
                 candidates.sort_by_key(|candidate| std::cmp::Reverse(candidate.json["last-updated-ms"].as_i64()));
                 candidates.truncate(MAX_CANDIDATES);
@@ -199,15 +204,16 @@ fn find_candidates<'a>(
         }
     }
     // A file that another file's metadata log lists cannot be current.
-    candidates.retain(|candidate| !superseded.contains(split_name(candidate.path).1));
+    candidates.retain(|candidate| !superseded_names.contains(split_name(candidate.path).1));
     // Discard a relocation if the file that it was made from has been superseded. That happens when a cutover is undone
     // and the table at the source gets further commits.
-    relocated.retain(|done| !superseded.contains(&done.from));
+    relocations.retain(|relocation| !superseded_names.contains(&relocation.from));
     // If the original of a relocated file has been cleaned up, do not mistake older files for the current one.
-    let is_gone = |done: &&Relocated| paths.iter().all(|path| split_name(path).1 != done.from);
-    let newest_missing_original = relocated.iter().filter(is_gone).map(|done| version(&done.from)).max();
+    let lacks_original = |relocation: &&Relocated| paths.iter().all(|path| split_name(path).1 != relocation.from);
+    let newest_missing_original =
+        relocations.iter().filter(lacks_original).map(|relocation| version(&relocation.from)).max();
     candidates.retain(|candidate| Some(version(candidate.path)) > newest_missing_original);
-    Ok((candidates, relocated))
+    Ok((candidates, relocations))
 }
 
 /// The elements of the array `json[key]`, or none if that is not an array.
@@ -218,16 +224,16 @@ fn items<'a>(json: &'a mut Value, key: &str) -> impl Iterator<Item = &'a mut Val
 /// Rewrites the snapshots of one metadata file for the dataset at `root`, and then writes the updated metadata as a new
 /// file with the number `version`.
 fn rewrite(files: &dyn Files, mut metadata: Metadata<'_>, version: u64, root: &str) -> Result<Relocated, Error> {
-    let old = metadata.directory();
+    let old_directory_uri = metadata.directory();
     let (directory, name) = split_name(metadata.path);
-    let mapping = Mapping::new(&old, directory, root);
+    let mapping = Mapping::new(&old_directory_uri, directory, root);
     let json = &mut metadata.json;
     if !matches!(json["format-version"].as_u64(), Some(1 | 2)) {
         return Err(Error(format!("it has format version {}, and only 1 and 2 are supported", json["format-version"])));
     }
     // Move the URIs of the table's location, its statistics files and its path properties.
     let move_uri = |value: Option<&mut Value>| match value {
-        Some(Value::String(uri)) => mapping.moved(uri).map(|moved| *uri = moved),
+        Some(Value::String(uri)) => mapping.moved(uri).map(|new_uri| *uri = new_uri),
         _ => Ok(()),
     };
     move_uri(json.get_mut("location"))?;
@@ -244,10 +250,13 @@ fn rewrite(files: &dyn Files, mut metadata: Metadata<'_>, version: u64, root: &s
     rewrite_snapshots(&mut Rewriter::new(files, &mapping), json)?;
 
     // Name the new file in the style of the old one, with the new version number.
-    let path = match split_version(name) {
-        _ if is_unnumbered(name) => format!("{directory}{version:05}-{name}"),
-        ("", _, rest) => format!("{directory}{version:05}{rest}"),
-        (prefix, _, rest) => format!("{directory}{prefix}{version}{rest}"),
+    let (prefix, _, suffix) = split_version(name);
+    let path = if is_unnumbered(name) {
+        format!("{directory}{version:05}-{name}")
+    } else if prefix.is_empty() {
+        format!("{directory}{version:05}{suffix}")
+    } else {
+        format!("{directory}{prefix}{version}{suffix}")
     };
     files.write(&path, metadata.path, in_file(metadata.path, metadata.encode())?.into())?;
     Ok(Relocated { metadata: mapping.uri(&path), from: name.to_owned() })
@@ -256,12 +265,12 @@ fn rewrite(files: &dyn Files, mut metadata: Metadata<'_>, version: u64, root: &s
 /// Rewrites the manifest lists and manifests of all snapshots, and updates their URIs and size totals in `json`.
 fn rewrite_snapshots(rewriter: &mut Rewriter<'_>, json: &mut Value) -> Result<(), Error> {
     let refs = json["refs"].as_object().into_iter().flatten().map(|(_, reference)| &reference["snapshot-id"]);
-    let needed: Vec<Value> = refs.chain([&json["current-snapshot-id"]]).cloned().collect();
+    let needed_snapshot_ids: Vec<Value> = refs.chain([&json["current-snapshot-id"]]).cloned().collect();
     // The current snapshot and those of branches and tags must be complete. Rewrite them first, so that a result cached
     // for an older snapshot cannot hide a missing file.
     for is_needed in [true, false] {
-        for snapshot in
-            items(json, "snapshots").filter(|snapshot| needed.contains(&snapshot["snapshot-id"]) == is_needed)
+        for snapshot in items(json, "snapshots")
+            .filter(|snapshot| needed_snapshot_ids.contains(&snapshot["snapshot-id"]) == is_needed)
         {
             // Early writers of format 1 have no manifest lists.
             for manifest in items(snapshot, "manifests") {
@@ -288,15 +297,20 @@ fn update_hint(files: &dyn Files, directory: &str, name: &str) -> Result<(), Err
     if !files.exists(&path)? {
         return Ok(());
     }
-    let old = String::from_utf8_lossy(&files.read(&path)?).trim().to_owned();
+    let old_hint = String::from_utf8_lossy(&files.read(&path)?).trim().to_owned();
     // Never lower the hint. It may be a bare number, a full file name, or a name without its extension.
-    let new = match split_version(name) {
-        (_, number, _) if version(&old) >= number => return Ok(()),
-        ("v", number, _) if old.parse::<u64>().is_ok() => number.to_string(),
-        _ if old.ends_with(".metadata.json") => name.to_owned(),
-        _ => name.trim_end_matches(".metadata.json").to_owned(),
+    let (prefix, number, _) = split_version(name);
+    if version(&old_hint) >= number {
+        return Ok(());
+    }
+    let new_hint = if prefix == "v" && old_hint.parse::<u64>().is_ok() {
+        number.to_string()
+    } else if old_hint.ends_with(".metadata.json") {
+        name.to_owned()
+    } else {
+        name.trim_end_matches(".metadata.json").to_owned()
     };
     // Hadoop refuses a local file whose checksum is out of date.
     files.remove(&format!("{directory}.version-hint.text.crc"))?;
-    files.write(&path, &path, new.into())
+    files.write(&path, &path, new_hint.into())
 }

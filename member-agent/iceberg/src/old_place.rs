@@ -70,11 +70,12 @@ impl OldPlace {
             && MultiGzDecoder::new(data).take(MAX_UNPACKED_BYTES).read_to_end(&mut unpacked).is_ok();
         let data = if is_unpacked { &unpacked } else { data };
         // Also search an unescaped copy, because some JSON writers write `/` as `\/`, and URIs are percent-encoded.
-        let escapes = |at: usize| data[at] == b'\\' && data.get(at + 1) == Some(&b'/');
-        let plain: Vec<u8> = (0..data.len()).filter(|at| !escapes(*at)).map(|at| data[at]).collect();
-        if self.0.is_match(data) || self.0.is_match(&Cow::from(percent_decode(&plain))) {
+        let escapes_slash = |index: usize| data[index] == b'\\' && data.get(index + 1) == Some(&b'/');
+        let unescaped: Vec<u8> =
+            (0..data.len()).filter(|index| !escapes_slash(*index)).map(|index| data[index]).collect();
+        if self.0.is_match(data) || self.0.is_match(&Cow::from(percent_decode(&unescaped))) {
             Found::Yes
-        } else if COMPRESSED.iter().any(|start| data.starts_with(start)) {
+        } else if COMPRESSED.iter().any(|magic| data.starts_with(magic)) {
             Found::Compressed
         } else {
             Found::No

@@ -65,36 +65,37 @@ impl AccessOrder {
 
     /// Adds a missed byte range to the order, rounded to whole parts. `size` is the size of the file.
     pub(super) fn record_miss(&mut self, path: &str, offset: u64, length: u64, size: u64) {
-        let part = |at: u64| u32::try_from(at).unwrap_or(u32::MAX);
-        let from = part(offset / PART_BYTES);
-        let to = part((offset + length).min(size).div_ceil(PART_BYTES));
-        let whole = part(size.div_ceil(PART_BYTES));
-        if from >= to {
+        let to_part_number = |number: u64| u32::try_from(number).unwrap_or(u32::MAX);
+        let first_part = to_part_number(offset / PART_BYTES);
+        let end_part = to_part_number((offset + length).min(size).div_ceil(PART_BYTES));
+        let part_count = to_part_number(size.div_ceil(PART_BYTES));
+        if first_part >= end_part {
             return;
         }
-        // The first miss of a file appends it to the order. No ranges stand for the whole file.
-        let Some(at) = self.by_path.get(path).copied() else {
+        // The first miss of a file appends it to the order. An empty list of ranges means the whole file.
+        let Some(position) = self.by_path.get(path).copied() else {
             if self.accesses.len() < MAX_FILES {
-                let ranges = if (from, to) == (0, whole) { Vec::new() } else { vec![(from, to)] };
+                let ranges =
+                    if (first_part, end_part) == (0, part_count) { Vec::new() } else { vec![(first_part, end_part)] };
                 self.by_path.insert(path.to_owned(), self.accesses.len());
                 self.accesses.push(Access { path: path.to_owned(), ranges });
                 self.changed = true;
             }
             return;
         };
-        let ranges = &mut self.accesses[at].ranges;
+        let ranges = &mut self.accesses[position].ranges;
         // Nothing changes if the whole file, or a range around this one, is already recorded.
-        if ranges.is_empty() || ranges.iter().any(|(start, end)| *start <= from && to <= *end) {
+        if ranges.is_empty() || ranges.iter().any(|(start, end)| *start <= first_part && end_part <= *end) {
             return;
         }
         self.changed = true;
         // A sequential read extends an existing range.
-        match ranges.iter_mut().find(|(start, end)| *start <= from && from <= *end) {
-            Some(range) => range.1 = to,
-            None => ranges.push((from, to)),
+        match ranges.iter_mut().find(|(start, end)| *start <= first_part && first_part <= *end) {
+            Some(range) => range.1 = end_part,
+            None => ranges.push((first_part, end_part)),
         }
         // Record the whole file instead if there are too many ranges, or if one covers it.
-        if ranges.len() > MAX_RANGES || ranges.contains(&(0, whole)) {
+        if ranges.len() > MAX_RANGES || ranges.contains(&(0, part_count)) {
             ranges.clear();
         }
     }

@@ -19,43 +19,43 @@ const PAGE: u32 = 1024;
 /// [`crate::Engine::locations`]. Also marks them as just opened, which delays their eviction.
 pub(super) fn write(store: &Store, uid: &str, root: Root) -> Result<File, EngineError> {
     let directory = store.index_directory();
-    let failed = |source: io::Error| EngineError::Io {
+    let io_error = |source: io::Error| EngineError::Io {
         op: "list cached files in",
         file: directory.display().to_string(),
         source,
     };
-    let mut table = BufWriter::new(tempfile::tempfile_in(directory).map_err(failed)?);
-    let mut after = String::new();
+    let mut table = BufWriter::new(tempfile::tempfile_in(directory).map_err(io_error)?);
+    let mut last_path = String::new();
     loop {
         let page = {
             let inner = store.lock();
-            let key = inner.index.prepared(uid, root, &after)?.key;
-            let page = inner.index.files_below(&key, &PathRanges::new(&[]), &after, PAGE)?;
+            let key = inner.index.prepared(uid, root, &last_path)?.key;
+            let page = inner.index.files_below(&key, &PathRanges::new(&[]), &last_path, PAGE)?;
             let Some((last, _)) = page.last() else { break };
-            inner.index.mark_range_opened(&key, &after, &last.path, store::now())?;
-            after.clone_from(&last.path);
+            inner.index.mark_range_opened(&key, &last_path, &last.path, store::now())?;
+            last_path.clone_from(&last.path);
             page
         };
         for (file, tier) in page {
             // A file without a tier is not cached.
             let Some(tier) = tier else { continue };
-            let location = std::path::absolute(store::object_path(Path::new(&tier), &file.object)).map_err(failed)?;
-            write!(table, "\0\0{}\0{}\0", file.path, file.bytes).map_err(failed)?;
-            table.write_all(location.as_os_str().as_bytes()).map_err(failed)?;
+            let location = std::path::absolute(store::object_path(Path::new(&tier), &file.object)).map_err(io_error)?;
+            write!(table, "\0\0{}\0{}\0", file.path, file.bytes).map_err(io_error)?;
+            table.write_all(location.as_os_str().as_bytes()).map_err(io_error)?;
         }
     }
-    table.rewind().map_err(failed)?;
-    table.into_inner().map_err(|error| failed(error.into_error()))
+    table.rewind().map_err(io_error)?;
+    table.into_inner().map_err(|error| io_error(error.into_error()))
 }
 
-/// Returns the location of each path whose file is fully cached, for [`crate::Engine::locate`]. If `opened` is set,
-/// also updates the files' last open times.
+/// Returns the location of each path whose file is fully cached, for [`crate::Engine::locate`]. If `marks_opened` is
+/// set, also updates the files' last open times.
 pub(super) fn find(
     store: &Store,
     uid: &str,
     root: Root,
     paths: &[RelativePath],
-    opened: bool,
+    marks_opened: bool,
 ) -> Result<Vec<Option<CachedFile>>, EngineError> {
     let inner = store.lock();
     let now = store::now();
@@ -68,7 +68,7 @@ pub(super) fn find(
         };
         let location = std::path::absolute(tier).ok().zip(file.object.parse().ok());
         locations.push(location.map(|(tier, object)| CachedFile { tier, object }));
-        if opened && now - last_opened > store::OPEN_TIME_GRANULARITY {
+        if marks_opened && now - last_opened > store::OPEN_TIME_GRANULARITY {
             just_opened.push(file.object);
         }
     }

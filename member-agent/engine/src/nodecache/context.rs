@@ -31,7 +31,7 @@ pub(super) struct Sources {
 impl Sources {
     /// Collects the sources and fallbacks of a request, each with its deepest mount first.
     pub(super) fn of(request: &CacheRequest) -> Arc<Self> {
-        let new = |mounts: &[OpenMount], may_change: bool, fallbacks: Vec<Arc<Self>>| {
+        let new_sources = |mounts: &[OpenMount], may_change: bool, fallbacks: Vec<Arc<Self>>| {
             let root = request.root;
             let aliases = request.aliases.clone();
             let mut mounts = mounts.to_vec();
@@ -39,8 +39,8 @@ impl Sources {
             Arc::new(Self { root, aliases, mounts, may_change, health: Arc::default(), fallbacks })
         };
         let fallbacks =
-            request.fallbacks.iter().map(|fallback| new(&fallback.sources, fallback.may_change, Vec::new()));
-        new(&request.sources, request.sources_may_change, fallbacks.collect())
+            request.fallbacks.iter().map(|fallback| new_sources(&fallback.sources, fallback.may_change, Vec::new()));
+        new_sources(&request.sources, request.sources_may_change, fallbacks.collect())
     }
 
     /// The source that has a file, and the file's path there.

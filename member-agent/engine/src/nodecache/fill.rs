@@ -54,28 +54,28 @@ pub(super) async fn load(shared: &Arc<Shared>, request: &CacheRequest) -> Result
 
     // Page through the missing files, and keep up to `PARALLEL_FILES` fetches running.
     let mut progress = Progress::default();
-    let mut fetching = JoinSet::new();
-    let mut after = String::new();
+    let mut fetches = JoinSet::new();
+    let mut last_path = String::new();
     loop {
         let batch = with_index(shared, "load", {
             let key = key.clone();
-            let after = after.clone();
-            move |inner| inner.index.missing(&key, &after, BATCH)
+            let last_path = last_path.clone();
+            move |inner| inner.index.missing(&key, &last_path, BATCH)
         })
         .await?;
         let Some(last) = batch.last() else { break };
-        after.clone_from(&last.path);
+        last_path.clone_from(&last.path);
         for file in batch {
-            while fetching.len() >= PARALLEL_FILES {
-                progress.record(fetching.join_next().await)?;
+            while fetches.len() >= PARALLEL_FILES {
+                progress.record(fetches.join_next().await)?;
             }
-            let of = DatasetVersion { uid: uid.clone(), root: request.root };
-            let fetch = Fetch { shared: shared.clone(), dataset: dataset.clone(), of, file };
-            fetching.spawn(fetch.run(sources.clone()));
+            let version = DatasetVersion { uid: uid.clone(), root: request.root };
+            let fetch = Fetch { shared: shared.clone(), dataset: dataset.clone(), of: version, file };
+            fetches.spawn(fetch.run(sources.clone()));
         }
     }
-    while !fetching.is_empty() {
-        progress.record(fetching.join_next().await)?;
+    while !fetches.is_empty() {
+        progress.record(fetches.join_next().await)?;
     }
     progress.end(shared, key).await
 }

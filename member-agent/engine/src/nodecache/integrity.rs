@@ -47,17 +47,17 @@ impl OpenObject {
             || self.record_verification(Checksums::of_file(&self.file, self.object.bytes))?.is_some())
     }
 
-    /// Compares the checksums `found` by reading the whole file with those in the index.
+    /// Compares the checksums from reading the whole file (`read_result`) with those in the index.
     ///
     /// If the file is intact, records the check and returns them. Returns `None` if it was evicted, or is damaged and
     /// now discarded.
-    fn record_verification(&self, found: io::Result<Checksums>) -> Result<Option<Arc<Checksums>>, EngineError> {
+    fn record_verification(&self, read_result: io::Result<Checksums>) -> Result<Option<Arc<Checksums>>, EngineError> {
         let Self { shared, object, file } = self;
-        let Some(recorded) = shared.store.lock().index.checksums(&object.id)? else { return Ok(None) };
-        let has_size = file.metadata().is_ok_and(|found| found.len() == object.bytes);
-        let found = match found {
-            Ok(found) if has_size && found.digest == recorded.digest => found,
-            found => return self.discard(found.err()).map(|()| None),
+        let Some(recorded_checksums) = shared.store.lock().index.checksums(&object.id)? else { return Ok(None) };
+        let has_expected_size = file.metadata().is_ok_and(|metadata| metadata.len() == object.bytes);
+        let actual_checksums = match read_result {
+            Ok(checksums) if has_expected_size && checksums.digest == recorded_checksums.digest => checksums,
+            mismatch_or_error => return self.discard(mismatch_or_error.err()).map(|()| None),
         };
         if !is_untouched(file) {
             // If this fails, the next open verifies the file again.
@@ -65,11 +65,11 @@ impl OpenObject {
         }
         let inner = shared.store.lock();
         // The digests are equal, so only the block checksums are missing or wrong. Store the new ones.
-        if found != recorded {
-            inner.index.set_blocks(&object.id, &found.blocks)?;
+        if actual_checksums != recorded_checksums {
+            inner.index.set_blocks(&object.id, &actual_checksums.blocks)?;
         }
         inner.index.set_checked(&object.id, now())?;
-        Ok(Some(Arc::new(found)))
+        Ok(Some(Arc::new(actual_checksums)))
     }
 
     /// Removes the damaged file. `error` is set if it could not be read at all.
@@ -130,31 +130,31 @@ async fn check(shared: &Arc<Shared>, object: Object, pause: fn(u64) -> Duration)
         let was_cached = shared.store.lock().index.tier_of(&object.id)?.is_some();
         // Claim that the file was last opened in the far future, so that its open time is not updated. A check must not
         // change the eviction order.
-        let opened = shared.store.open_object(&object, i64::MAX)?;
+        let object_and_lease = shared.store.open_object(&object, i64::MAX)?;
         Ok((
-            opened.map(|(file, lease)| (Arc::new(OpenObject { shared, object, file: file.into() }), lease)),
+            object_and_lease.map(|(file, lease)| (Arc::new(OpenObject { shared, object, file: file.into() }), lease)),
             was_cached,
         ))
     };
-    let (opened, was_cached) = blocking(OP, open).await?;
+    let (object_and_lease, was_cached) = blocking(OP, open).await?;
     // An object that the index had but that cannot be opened counts as damaged.
-    let Some((open, _lease)) = opened else { return Ok(was_cached.then_some(false)) };
+    let Some((open_object, _lease)) = object_and_lease else { return Ok(was_cached.then_some(false)) };
     // Hash the file one step at a time. The hasher moves to the blocking thread and back.
     let mut hasher = Box::<Hasher>::default();
-    let found = loop {
-        let file = open.file.clone();
+    let checksums = loop {
+        let file = open_object.file.clone();
         let start = hasher.bytes_read();
-        let end = (start + STEP_BYTES).min(open.object.bytes);
-        let read;
-        (read, hasher) = blocking(OP, move || Ok((hasher.read_up_to(&file, end), hasher))).await?;
+        let end = (start + STEP_BYTES).min(open_object.object.bytes);
+        let read_result;
+        (read_result, hasher) = blocking(OP, move || Ok((hasher.read_up_to(&file, end), hasher))).await?;
         if !pause(end - start).is_zero() {
             tokio::time::sleep(pause(end - start)).await;
         }
-        if read.is_err() || end == open.object.bytes {
-            break read.map(|()| hasher.finish());
+        if read_result.is_err() || end == open_object.object.bytes {
+            break read_result.map(|()| hasher.finish());
         }
     };
-    blocking(OP, move || Ok(Some(open.record_verification(found)?.is_some()))).await
+    blocking(OP, move || Ok(Some(open_object.record_verification(checksums)?.is_some()))).await
 }
 
 /// Examines the next page of objects after the id `after`. Returns the page's last id and the objects that are due, or
@@ -169,28 +169,28 @@ async fn page(shared: &Arc<Shared>, due: &Due, after: String) -> Result<Option<(
 pub(super) async fn verify(shared: &Arc<Shared>, uid: &str, request: &str) -> Result<(), EngineError> {
     let due = Due::OfDataset(uid.to_owned());
     let owned_uid = uid.to_owned();
-    let last = with_index(shared, OP, move |inner| inner.index.verification(&owned_uid)).await?;
-    if last.is_some_and(|last| last.request == request) {
+    let last_verification = with_index(shared, OP, move |inner| inner.index.verification(&owned_uid)).await?;
+    if last_verification.is_some_and(|verification| verification.request == request) {
         return Ok(());
     }
-    let mut result = CacheVerification { request: request.to_owned(), ..CacheVerification::default() };
-    let mut after = String::new();
-    while let Some((last, objects)) = page(shared, &due, after).await? {
-        after = last;
+    let mut summary = CacheVerification { request: request.to_owned(), ..CacheVerification::default() };
+    let mut cursor = String::new();
+    while let Some((last_id, objects)) = page(shared, &due, cursor).await? {
+        cursor = last_id;
         for object in objects {
             let id = object.id.clone();
             let bytes = object.bytes;
             let Some(is_intact) = check(shared, object, |_| Duration::ZERO).await? else { continue };
-            result.files += 1;
-            result.bytes += bytes;
+            summary.files += 1;
+            summary.bytes += bytes;
             if !is_intact {
                 let uses = with_index(shared, OP, move |inner| inner.index.uses(&id)).await?;
-                result.add_damaged(1, uses.into_iter().find(|used| used.uid == uid).map(|used| used.path));
+                summary.add_damaged(1, uses.into_iter().find(|used| used.uid == uid).map(|used| used.path));
             }
         }
     }
     let uid = uid.to_owned();
-    with_index(shared, OP, move |inner| inner.index.set_verification(&uid, Some(&result))).await
+    with_index(shared, OP, move |inner| inner.index.set_verification(&uid, Some(&summary))).await
 }
 
 /// Runs for as long as the cache exists, and verifies at a limited rate each file that has not been verified for
@@ -209,14 +209,14 @@ pub(super) async fn keep_checking(cache: Weak<Shared>, interval: Duration) {
 async fn check_due(shared: &Arc<Shared>, interval: Duration) -> Result<(), EngineError> {
     // The pause after each step keeps both the bytes and the files per second within their limits.
     let pause = |bytes: u64| {
-        let for_bytes = Duration::from_secs(bytes) / BACKGROUND_BYTES_PER_SECOND;
-        for_bytes.max(Duration::from_secs(1) / BACKGROUND_FILES_PER_SECOND)
+        let pause_for_bytes = Duration::from_secs(bytes) / BACKGROUND_BYTES_PER_SECOND;
+        pause_for_bytes.max(Duration::from_secs(1) / BACKGROUND_FILES_PER_SECOND)
     };
-    let mut after = String::new();
+    let mut cursor = String::new();
     loop {
         let due = Due::CheckedBefore { time: now().saturating_sub_unsigned(interval.as_secs()), now: now() };
-        let Some((last, objects)) = page(shared, &due, after).await? else { return Ok(()) };
-        after = last;
+        let Some((last_id, objects)) = page(shared, &due, cursor).await? else { return Ok(()) };
+        cursor = last_id;
         for object in objects {
             check(shared, object, pause).await?;
         }

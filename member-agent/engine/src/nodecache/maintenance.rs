@@ -25,9 +25,9 @@ pub(super) fn begin(shared: &Arc<Shared>) {
     if task.is_some() {
         return;
     }
-    let weak = Arc::downgrade(shared);
+    let weak_shared = Arc::downgrade(shared);
     let mut stopped = shared.stopped.subscribe();
-    let checks = integrity::keep_checking(weak.clone(), shared.check_interval);
+    let checks = integrity::keep_checking(weak_shared.clone(), shared.check_interval);
     let rounds = async move {
         loop {
             tokio::select! {
@@ -35,7 +35,7 @@ pub(super) fn begin(shared: &Arc<Shared>) {
                 _ = stopped.wait_for(|stopped| *stopped) => return,
                 () = tokio::time::sleep(INTERVAL) => {}
             }
-            let Some(shared) = weak.upgrade() else { return };
+            let Some(shared) = weak_shared.upgrade() else { return };
             if let Err(error) = blocking("maintain the cache", move || round(&shared)).await {
                 tracing::warn!(error = &error as &dyn std::error::Error, "cache maintenance failed");
             }
@@ -69,29 +69,33 @@ fn round(shared: &Shared) -> Result<(), EngineError> {
 /// Records in the index which parts of active and suspended downloads are on disk, so that they can be resumed after a
 /// crash. Syncs their tiers first, and skips the files of tiers that fail to sync.
 pub(super) fn checkpoint(shared: &Shared) -> Result<(), EngineError> {
-    let open = shared.partials.pending_checkpoints();
-    let suspended = shared.store.lock().suspended_without_checkpoint();
-    let files: Vec<&Unfinished> = open.iter().map(|uncheckpointed| &uncheckpointed.file).chain(&suspended).collect();
+    let active_downloads = shared.partials.pending_checkpoints();
+    let suspended_files = shared.store.lock().suspended_without_checkpoint();
+    let files: Vec<&Unfinished> =
+        active_downloads.iter().map(|download| &download.file).chain(&suspended_files).collect();
     if files.is_empty() {
         return Ok(());
     }
     let unsynced_tiers = shared.store.sync_tiers_of(&files);
-    let synced = |file: &Unfinished| !unsynced_tiers.contains(&file.tier);
+    let is_synced = |file: &Unfinished| !unsynced_tiers.contains(&file.tier);
     // Schedule retries for the tiers that failed. This locks each download, so it must come before locking the store:
     // downloads take the two locks in that order.
-    open.iter().filter(|pending| !synced(&pending.file)).for_each(|pending| pending.retry_checkpoint());
+    active_downloads
+        .iter()
+        .filter(|download| !is_synced(&download.file))
+        .for_each(|download| download.retry_checkpoint());
     {
         let mut inner = shared.store.lock();
-        let mut durable: Vec<&Unfinished> = open
+        let mut durable_files: Vec<&Unfinished> = active_downloads
             .iter()
-            .filter(|pending| synced(&pending.file) && pending.is_valid())
-            .map(|pending| &pending.file)
+            .filter(|download| is_synced(&download.file) && download.is_valid())
+            .map(|download| &download.file)
             .collect();
-        durable.extend(suspended.iter().filter(|file| synced(file) && inner.mark_checkpointed(file)));
-        inner.index.write_checkpoints(&durable)?;
+        durable_files.extend(suspended_files.iter().filter(|file| is_synced(file) && inner.mark_checkpointed(file)));
+        inner.index.write_checkpoints(&durable_files)?;
     }
     // Drop the downloads while the store is unlocked: dropping the last reference suspends a download, which locks the
     // store.
-    drop(open);
+    drop(active_downloads);
     Ok(())
 }

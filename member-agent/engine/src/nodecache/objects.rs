@@ -27,14 +27,16 @@ pub(super) async fn open(
     size: u64,
     tag: &str,
 ) -> Result<Option<OpenFile>, EngineError> {
-    let main = shared.fetch.mounts().get(uid).and_then(|versions| Some(versions.first()?.root));
-    let Some(root) = main else { return Ok(None) };
+    let main_root = shared.fetch.mounts().get(uid).and_then(|versions| Some(versions.first()?.root));
+    let Some(root) = main_root else { return Ok(None) };
     let is_reader = true;
     let OpenedObject { object, tag: source_tag, file } = open_as(shared, uid, root, path, is_reader).await?;
+    if file.size != size {
+        return Ok(None);
+    }
     // A download of the very same source version can be used as it is. Any other file must be complete, so that its tag
     // can be compared below.
-    let complete = match &file.contents {
-        _ if file.size != size => None,
+    let complete_file = match &file.contents {
         Contents::Filling(..) if source_tag.as_deref() == Some(tag) => return Ok(Some(file)),
         // The tag of a small file is known only once it has been read.
         Contents::Filling(_, filling) if size <= PART_BYTES => {
@@ -44,10 +46,10 @@ pub(super) async fn open(
         Contents::Complete(_) => Some(file),
         Contents::Filling(..) | Contents::Uncached(_) => None,
     };
-    let Some(open) = complete else { return Ok(None) };
+    let Some(complete_file) = complete_file else { return Ok(None) };
     let shared = shared.clone();
     let tag = tag.to_owned();
-    blocking("open", move || Ok(has_tag(&shared, &object, &open, &tag)?.then_some(open))).await
+    blocking("open", move || Ok(has_tag(&shared, &object, &complete_file, &tag)?.then_some(complete_file))).await
 }
 
 /// Whether a complete cached file has the contents that `tag` identifies. If `tag` looks like an MD5 and the recorded

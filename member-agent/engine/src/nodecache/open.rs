@@ -59,11 +59,11 @@ pub(super) async fn open_as(
     let root = shared.fetch.resolve(uid, root);
     // Most opens are of complete files, which need only one blocking call.
     let (dataset, file) = match lookup(shared, uid, root, path).await? {
-        Lookup::Open(object, open) => {
+        Lookup::Open(object, open_file) => {
             if is_reader {
                 pattern_prefetch::opened(shared, uid, root, path.as_str(), false);
             }
-            return Ok(OpenedObject { object, tag: None, file: open });
+            return Ok(OpenedObject { object, tag: None, file: open_file });
         }
         Lookup::Missing(dataset, file) => (dataset, file),
     };
@@ -76,15 +76,15 @@ pub(super) async fn open_as(
         let is_miss = !shared.partials.has(&object);
         pattern_prefetch::opened(shared, uid, root, path.as_str(), is_miss);
     }
-    let of = DatasetVersion { uid: uid.to_owned(), root };
+    let version = DatasetVersion { uid: uid.to_owned(), root };
     let mut tag = None;
-    let open = match begin(shared, &dataset, of, *file, &mounts).await? {
+    let open_file = match begin(shared, &dataset, version, *file, &mounts).await? {
         Download::Complete(tier) => {
             let shared = shared.clone();
             let object = Object { id: object.clone(), tier, bytes: size };
-            let gone = || EngineError::Stopped { op: "open" };
+            let evicted_error = || EngineError::Stopped { op: "open" };
             // If the file was evicted just now, fail with a transient error, so that a retry fetches it again.
-            blocking("open", move || open_cached(&shared, &object, 0)?.ok_or_else(gone)).await?
+            blocking("open", move || open_cached(&shared, &object, 0)?.ok_or_else(evicted_error)).await?
         }
         Download::Partial(partial) => {
             if size == 0 {
@@ -101,7 +101,7 @@ pub(super) async fn open_as(
             OpenFile { size, contents: Contents::Uncached(Arc::new(reader)), checked: None, lease: None }
         }
     };
-    Ok(OpenedObject { object, tag, file: open })
+    Ok(OpenedObject { object, tag, file: open_file })
 }
 
 /// Opens a file if it is complete.

@@ -93,15 +93,15 @@ impl Origin {
     pub(super) async fn find(
         context: &Arc<FetchContext>,
         dataset: &str,
-        of: DatasetVersion,
+        version: DatasetVersion,
         file: Missing,
         sources: &Sources,
     ) -> Result<Self, EngineError> {
-        let missing = || EngineError::NoSource { dataset: dataset.to_owned(), path: file.path.clone() };
-        let place = Arc::new(Place::find(sources, &file.path).ok_or_else(missing)?);
+        let no_source_error = || EngineError::NoSource { dataset: dataset.to_owned(), path: file.path.clone() };
+        let place = Arc::new(Place::find(sources, &file.path).ok_or_else(no_source_error)?);
         let mut origin = Self {
             dataset: dataset.to_owned(),
-            of,
+            of: version,
             file,
             context: Arc::downgrade(context),
             places: Mutex::new(vec![place.clone()]),
@@ -113,8 +113,8 @@ impl Origin {
         if origin.file.digest.is_some() {
             return Ok(origin);
         }
-        let listed = match origin.file.listed.take() {
-            Some(listed) => listed,
+        let source_version = match origin.file.listed.take() {
+            Some(source_version) => source_version,
             // A small file is fetched in one request, whose response also tells its version, so no lookup is needed.
             None if origin.file.bytes <= PART_BYTES => {
                 origin.is_version_unknown = true;
@@ -122,8 +122,8 @@ impl Origin {
             }
             None => origin.stat(&place).await?,
         };
-        origin.check(&place, listed.bytes, listed.mtime_ns)?;
-        origin.tag = Some(Tag(listed.tag));
+        origin.check(&place, source_version.bytes, source_version.mtime_ns)?;
+        origin.tag = Some(Tag(source_version.tag));
         Ok(origin)
     }
 
@@ -253,25 +253,27 @@ impl Origin {
         // A file without a digest is identified by its tag, which is valid only at its own source, so it has no
         // fallbacks.
         let max_fallbacks = if self.file.digest.is_some() { usize::MAX } else { 0 };
-        let all = alternatives.iter().flat_map(|alternative| {
+        let all_sources = alternatives.iter().flat_map(|alternative| {
             std::iter::once(alternative).chain(alternative.fallbacks.iter().take(max_fallbacks))
         });
-        let mut known = self.known_places();
+        let mut known_places = self.known_places();
         let mut places = Vec::<(Arc<Place>, Arc<Health>)>::new();
-        for candidate in all.filter_map(|sources| Place::find(sources, &self.file.path)) {
+        for candidate in all_sources.filter_map(|sources| Place::find(sources, &self.file.path)) {
             if !places.iter().any(|(place, _)| place.has_backend_of(&candidate)) {
                 let health = candidate.health.clone();
                 // Reuse a known place, because it remembers the source version that is being read.
-                let same = known.iter().find(|place| place.has_backend_of(&candidate)).cloned();
-                places.push((same.unwrap_or_else(|| Arc::new(candidate)), health));
+                let known_place = known_places.iter().find(|place| place.has_backend_of(&candidate)).cloned();
+                places.push((known_place.unwrap_or_else(|| Arc::new(candidate)), health));
             }
         }
         // Remember the place that last delivered data, followed by the current places.
-        known.truncate(1);
-        if let Some(last) = known.first().cloned() {
-            known.extend(places.iter().map(|(place, _)| place).filter(|place| !place.has_backend_of(&last)).cloned());
-            if !places.iter().any(|(place, _)| place.has_backend_of(&last)) {
-                places.insert(0, (last.clone(), last.health.clone()));
+        known_places.truncate(1);
+        if let Some(last_supplier) = known_places.first().cloned() {
+            known_places.extend(
+                places.iter().map(|(place, _)| place).filter(|place| !place.has_backend_of(&last_supplier)).cloned(),
+            );
+            if !places.iter().any(|(place, _)| place.has_backend_of(&last_supplier)) {
+                places.insert(0, (last_supplier.clone(), last_supplier.health.clone()));
             }
         }
         places
@@ -281,20 +283,20 @@ impl Origin {
     /// and remembers which one did.
     pub(super) async fn read(&self, offset: u64, length: u64) -> Result<Bytes, EngineError> {
         let mut places = self.places();
-        let avoided = self.deliveries().avoided.clone();
+        let avoided_backends = self.deliveries().avoided.clone();
         // Skip the places that delivered wrong data, unless no other is left.
-        if places.iter().any(|(place, _)| !contains(&avoided, place)) {
-            places.retain(|(place, _)| !contains(&avoided, place));
+        if places.iter().any(|(place, _)| !contains(&avoided_backends, place)) {
+            places.retain(|(place, _)| !contains(&avoided_backends, place));
         }
         let health: Vec<&Health> = places.iter().map(|(_, health)| &**health).collect();
-        let attempt = |at: usize| self.attempt(places[at].0.clone(), offset, length, places.len() > 1);
-        let on_outage = |at: usize, error: Option<&EngineError>| {
-            let place = places[at].0.backend.name();
+        let attempt = |index: usize| self.attempt(places[index].0.clone(), offset, length, places.len() > 1);
+        let on_outage = |index: usize, error: Option<&EngineError>| {
+            let place = places[index].0.backend.name();
             let error = error.map(|error| error as &dyn Error);
             tracing::warn!(dataset = self.dataset, place, error, "a place failed or was late: reading from another");
         };
-        let read = first_success(&health, attempt, on_outage).await;
-        let (place, data) = read.map_err(|errors| {
+        let outcome = first_success(&health, attempt, on_outage).await;
+        let (place, data) = outcome.map_err(|errors| {
             // Prefer a transient error, so that the reader retries until an unreachable copy is back.
             let error = errors.into_iter().min_by_key(|error| !error.is_transient());
             error.unwrap_or(EngineError::Stopped { op: "read" })
@@ -304,42 +306,44 @@ impl Origin {
         if !contains(&self.deliveries().backends, &place) {
             self.deliveries().backends.push(place.backend.clone());
         }
-        let mut known = self.known_places();
-        known.retain(|other| !other.has_backend_of(&place));
-        known.insert(0, place);
+        let mut known_places = self.known_places();
+        known_places.retain(|other| !other.has_backend_of(&place));
+        known_places.insert(0, place);
         Ok(data)
     }
 
     /// Reads a range from one location, and retries once if the file has changed there.
     ///
-    /// Also returns the location to use for later reads. `has_others` says whether there are other locations to fall
-    /// back to.
+    /// Also returns the location to use for later reads. `has_other_places` says whether there are other locations to
+    /// fall back to.
     async fn attempt(
         &self,
         mut place: Arc<Place>,
         offset: u64,
         length: u64,
-        has_others: bool,
+        has_other_places: bool,
     ) -> Result<(Arc<Place>, Bytes), EngineError> {
-        let mut read = self.read_from(&place, offset, length).await;
+        let mut read_result = self.read_from(&place, offset, length).await;
         // The source file changed while it was open. A sync may only have set the old version aside, so it may still be
         // readable.
-        if place.tag.initialized() && matches!(read, Err(EngineError::SourceDiffers { .. })) {
+        if place.tag.initialized() && matches!(read_result, Err(EngineError::SourceDiffers { .. })) {
             self.is_suspect.store(true, Ordering::Relaxed);
             let backend = place.backend.clone();
             let path = place.path.clone();
             let health = place.health.clone();
             place = Arc::new(Place { backend, path, may_change: place.may_change, health, tag: OnceCell::new() });
-            read = self.read_from(&place, offset, length).await;
+            read_result = self.read_from(&place, offset, length).await;
         }
-        let data = read?;
+        let data = read_result?;
         if data.len() as u64 != length {
             return Err(self.differs("it is shorter than expected"));
         }
         // If this read returned the whole file, check its digest now. The check at the end of the download comes too
         // late to switch to another place, and an uncached file never gets that check.
-        let is_unchecked = (place.may_change || has_others) && !place.tag.initialized() && length == self.file.bytes;
-        if is_unchecked && self.file.digest.is_some_and(|digest| digest != Digest::of(&data)) {
+        let is_whole_file = length == self.file.bytes;
+        let is_pinned_by_tag = place.tag.initialized();
+        let needs_digest_check = is_whole_file && !is_pinned_by_tag && (place.may_change || has_other_places);
+        if needs_digest_check && self.file.digest.is_some_and(|digest| digest != Digest::of(&data)) {
             return Err(self.mismatch());
         }
         Ok((place, data))
@@ -354,11 +358,11 @@ impl Origin {
             return read.inspect(|data| self.record_delivery(tag, data)).map_err(|error| self.source_error(error));
         }
         match place.backend.fetch(&place.path, self.file.bytes).await {
-            Ok((Found { entry: Entry::File(found), tag, .. }, data)) => {
-                self.check(place, found.size, found.mtime_ns)?;
+            Ok((Found { entry: Entry::File(source_file), tag, .. }, data)) => {
+                self.check(place, source_file.size, source_file.mtime_ns)?;
                 self.record_delivery(Some(&tag), &data);
-                let at = |offset: u64| usize::try_from(offset).unwrap_or(usize::MAX).min(data.len());
-                Ok(data.slice(at(offset)..at(offset.saturating_add(length))))
+                let clamp_to_data = |offset: u64| usize::try_from(offset).unwrap_or(usize::MAX).min(data.len());
+                Ok(data.slice(clamp_to_data(offset)..clamp_to_data(offset.saturating_add(length))))
             }
             Ok(_) | Err(TransferError::NotFound { .. }) => Err(self.differs("it is gone")),
             Err(error) => Err(self.source_error(error)),

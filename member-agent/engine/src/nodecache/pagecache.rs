@@ -85,18 +85,18 @@ pub(super) fn prefetch(file: &File, bytes: u64, budget: &Budget) -> io::Result<u
     let Some(_permit) = budget.take(bytes) else { return Ok(0) };
     // Ask for a larger readahead window; failure is harmless.
     let _ = posix_fadvise(file, 0, 0, PosixFadviseAdvice::POSIX_FADV_SEQUENTIAL);
-    let mut piece = vec![0; PIECE.min(usize::try_from(bytes).unwrap_or(PIECE)).max(1)];
-    let mut at = 0;
-    while at < bytes {
-        let read = read_some(file, &mut piece, at)?;
-        if read == 0 {
+    let mut buffer = vec![0; PIECE.min(usize::try_from(bytes).unwrap_or(PIECE)).max(1)];
+    let mut offset = 0;
+    while offset < bytes {
+        let bytes_read = read_some(file, &mut buffer, offset)?;
+        if bytes_read == 0 {
             break;
         }
         // The kernel reclaims pages that were read only once first. A second read marks them as active.
-        read_some(file, &mut piece[..read], at)?;
-        at += read as u64;
+        read_some(file, &mut buffer[..bytes_read], offset)?;
+        offset += bytes_read as u64;
     }
-    Ok(at)
+    Ok(offset)
 }
 
 /// Reads at an offset, and retries if a signal interrupts the call.
@@ -118,25 +118,25 @@ fn meminfo_bytes(text: &str, name: &str) -> Option<u64> {
 /// The fewest free bytes of this process's cgroup and its ancestors: the limit minus usage other than file cache.
 /// Returns `None` if none has a limit.
 ///
-/// `groups` is the text of `/proc/self/cgroup`, and `text` reads a file.
-fn cgroup_headroom(groups: &str, text: &impl Fn(&Path) -> Option<String>) -> Option<u64> {
+/// `groups` is the text of `/proc/self/cgroup`, and `read_text` reads a file.
+fn cgroup_headroom(groups: &str, read_text: &impl Fn(&Path) -> Option<String>) -> Option<u64> {
     let path = groups.lines().find_map(|line| line.strip_prefix("0::"))?;
-    let top = Path::new("/sys/fs/cgroup");
-    let mut group: PathBuf = top.join(path.trim_start_matches('/'));
-    let mut min = None;
-    while group.starts_with(top) {
-        let number = |file: &str| text(&group.join(file))?.trim().parse::<u64>().ok();
-        if let (Some(limit), Some(used)) = (number("memory.max"), number("memory.current")) {
-            let stat = text(&group.join("memory.stat")).unwrap_or_default();
+    let cgroup_root = Path::new("/sys/fs/cgroup");
+    let mut group: PathBuf = cgroup_root.join(path.trim_start_matches('/'));
+    let mut min_headroom = None;
+    while group.starts_with(cgroup_root) {
+        let read_number = |file: &str| read_text(&group.join(file))?.trim().parse::<u64>().ok();
+        if let (Some(limit), Some(usage)) = (read_number("memory.max"), read_number("memory.current")) {
+            let stat = read_text(&group.join("memory.stat")).unwrap_or_default();
             let file_cache = stat.lines().find_map(|line| line.strip_prefix("file ")?.trim().parse::<u64>().ok());
-            let room = limit.saturating_sub(used.saturating_sub(file_cache.unwrap_or(0)));
-            min = Some(min.unwrap_or(u64::MAX).min(room));
+            let headroom = limit.saturating_sub(usage.saturating_sub(file_cache.unwrap_or(0)));
+            min_headroom = Some(min_headroom.unwrap_or(u64::MAX).min(headroom));
         }
         if !group.pop() {
             break;
         }
     }
-    min
+    min_headroom
 }
 
 #[cfg(test)]

@@ -110,23 +110,24 @@ impl Partial {
         file: File,
         resumed: Option<(Unfinished, Provenance)>,
     ) -> Self {
-        let (resumed, from) = resumed.map_or((None, Provenance::default()), |(resumed, from)| (Some(resumed), from));
-        let count = usize::try_from(origin.file.bytes.div_ceil(PART_BYTES)).unwrap_or(usize::MAX);
-        let mut parts = vec![Part::Missing; count];
-        for (at, part) in parts.iter_mut().enumerate() {
-            if resumed.as_ref().is_some_and(|resumed| resumed.has(at)) {
+        let (resumed, provenance) =
+            resumed.map_or((None, Provenance::default()), |(resumed, provenance)| (Some(resumed), provenance));
+        let part_count = usize::try_from(origin.file.bytes.div_ceil(PART_BYTES)).unwrap_or(usize::MAX);
+        let mut parts = vec![Part::Missing; part_count];
+        for (index, part) in parts.iter_mut().enumerate() {
+            if resumed.as_ref().is_some_and(|resumed| resumed.has(index)) {
                 *part = Part::Present;
             }
         }
-        let left = parts.iter().filter(|part| **part != Part::Present).count();
+        let parts_left = parts.iter().filter(|part| **part != Part::Present).count();
         let parts = Parts {
             parts,
-            left,
-            uncheckpointed: left < count,
+            left: parts_left,
+            uncheckpointed: parts_left < part_count,
             complete: false,
             mismatches: 0,
             refused: 0,
-            from,
+            from: provenance,
             broken: None,
         };
         Self {
@@ -181,15 +182,15 @@ impl Partial {
     /// Marks the parts of a corrupt byte range as missing, so that they are fetched again. Does nothing once all parts
     /// have arrived, because the whole file is then verified.
     pub(super) fn mark_missing(&self, offset: u64, length: u64) {
-        let index = |at: u64| usize::try_from(at).unwrap_or(usize::MAX);
+        let to_index = |number: u64| usize::try_from(number).unwrap_or(usize::MAX);
         let mut parts = self.parts();
         if parts.left == 0 {
             return;
         }
-        let last = index((offset + length).div_ceil(PART_BYTES)).min(parts.parts.len());
-        for at in index(offset / PART_BYTES)..last {
-            if parts.parts[at] == Part::Present {
-                parts.parts[at] = Part::Missing;
+        let end_part = to_index((offset + length).div_ceil(PART_BYTES)).min(parts.parts.len());
+        for part in to_index(offset / PART_BYTES)..end_part {
+            if parts.parts[part] == Part::Present {
+                parts.parts[part] = Part::Missing;
                 parts.left += 1;
             }
         }
@@ -274,30 +275,31 @@ impl Partial {
     /// Fetches the missing parts of a range, one claim at a time, and waits for the parts that other tasks have
     /// claimed. With `source_only`, no peer is asked.
     async fn fill_range(self: &Arc<Self>, offset: u64, length: u64, source_only: bool) -> Result<(), EngineError> {
-        let refused = self.parts().refused;
-        let last = offset.saturating_add(length).min(self.origin.file.bytes);
-        let index = |at: u64| usize::try_from(at).unwrap_or(usize::MAX);
-        let wanted = index(offset / PART_BYTES)..index(last.div_ceil(PART_BYTES));
+        let refusals_at_start = self.parts().refused;
+        let end_offset = offset.saturating_add(length).min(self.origin.file.bytes);
+        let to_index = |part: u64| usize::try_from(part).unwrap_or(usize::MAX);
+        let wanted_parts = to_index(offset / PART_BYTES)..to_index(end_offset.div_ceil(PART_BYTES));
         loop {
             let changed = self.changed.notified();
             tokio::pin!(changed);
             // Subscribe before checking the parts, so that no change is missed.
             changed.as_mut().enable();
-            match self.step(&wanted, refused) {
+            match self.step(&wanted_parts, refusals_at_start) {
                 Step::Done => return Ok(()),
                 Step::Refused => return Err(self.origin.mismatch()),
                 Step::Broken(error) => return Err(error),
-                Step::Fetch(claim) => self.fetch(claim, &wanted, source_only).await?,
+                Step::Fetch(claim) => self.fetch(claim, &wanted_parts, source_only).await?,
                 Step::Wait => changed.await,
             }
         }
     }
 
-    /// Decides what a caller that needs the parts `wanted` does next: finish, fail, wait, or fetch the parts that this
-    /// call claims for it.
+    /// Decides what a caller that needs the parts `wanted_parts` does next: finish, fail, wait, or fetch the parts that
+    /// this call claims for it.
     ///
-    /// `refused` is the count of final verification failures when the caller started. The caller fails if it has grown.
-    fn step(self: &Arc<Self>, wanted: &Range<usize>, refused: u32) -> Step {
+    /// `refusals_at_start` is the count of final verification failures when the caller started. The caller fails if it
+    /// has grown.
+    fn step(self: &Arc<Self>, wanted_parts: &Range<usize>, refusals_at_start: u32) -> Step {
         let mut parts = self.parts();
         if parts.complete {
             return Step::Done;
@@ -305,10 +307,10 @@ impl Partial {
         if let Some((tier, why)) = parts.broken.clone() {
             return Step::Broken(EngineError::TierFailed { op: "load", tier, why });
         }
-        if parts.refused != refused {
+        if parts.refused != refusals_at_start {
             return Step::Refused;
         }
-        let needs_whole_file = wanted.start == 0 && wanted.end >= parts.parts.len();
+        let needs_whole_file = wanted_parts.start == 0 && wanted_parts.end >= parts.parts.len();
         if parts.left == 0 {
             // The task that fetched the last part verifies the file. A caller that needs the whole file waits for the
             // verification, and does it itself if that task failed.
@@ -319,18 +321,19 @@ impl Partial {
                 (true, false) => Step::Wait,
             };
         }
-        let within = wanted.start.min(parts.parts.len())..wanted.end.min(parts.parts.len());
-        let Some(first) = within.clone().find(|at| parts.parts[*at] == Part::Missing) else {
-            let all_present = within.into_iter().all(|at| parts.parts[at] == Part::Present);
+        let parts_in_file = wanted_parts.start.min(parts.parts.len())..wanted_parts.end.min(parts.parts.len());
+        let Some(first_missing) = parts_in_file.clone().find(|index| parts.parts[*index] == Part::Missing) else {
+            let all_present = parts_in_file.into_iter().all(|index| parts.parts[index] == Part::Present);
             return if all_present { Step::Done } else { Step::Wait };
         };
         // Claim consecutive missing parts. Stop at the end of the range that one node owns, so that one peer can serve
         // the request.
-        let same_owner = usize::try_from(range_end(first as u64 * PART_BYTES) / PART_BYTES).unwrap_or(usize::MAX);
-        let max = within.end.min(first + RANGE_PARTS).min(same_owner);
-        let end = (first..max).find(|at| parts.parts[*at] != Part::Missing).unwrap_or(max);
-        parts.parts[first..end].fill(Part::Claimed);
-        Step::Fetch(Claim { partial: self.clone(), parts: first..end })
+        let owner_range_end =
+            usize::try_from(range_end(first_missing as u64 * PART_BYTES) / PART_BYTES).unwrap_or(usize::MAX);
+        let max_end = parts_in_file.end.min(first_missing + RANGE_PARTS).min(owner_range_end);
+        let end = (first_missing..max_end).find(|index| parts.parts[*index] != Part::Missing).unwrap_or(max_end);
+        parts.parts[first_missing..end].fill(Part::Claimed);
+        Step::Fetch(Claim { partial: self.clone(), parts: first_missing..end })
     }
 
     fn reservation(&self) -> MutexGuard<'_, Option<Reservation>> {
@@ -342,7 +345,7 @@ impl Partial {
     async fn fetch(
         self: &Arc<Self>,
         mut claim: Claim,
-        wanted: &Range<usize>,
+        wanted_parts: &Range<usize>,
         source_only: bool,
     ) -> Result<(), EngineError> {
         let Some(context) = self.context.upgrade() else { return Err(EngineError::Stopped { op: "load" }) };
@@ -350,14 +353,14 @@ impl Partial {
         let end = (claim.parts.end as u64 * PART_BYTES).min(self.origin.file.bytes);
         // The memory permit is held until the bytes are written and, for a file that is hashed from memory, until it is
         // hashed.
-        let mut whole = None;
+        let mut whole_contents = None;
         let mut permit = None;
         // An empty file has nothing to read, but must still be finished below.
         if end > start {
             let from_peer = if source_only { None } else { self.fetch_from_peer(&context, start, end - start).await };
             let (data, supplier) = match from_peer {
-                Some((FromPeer { node, data }, asked)) => {
-                    permit = Some(asked);
+                Some((FromPeer { node, data }, peer_permit)) => {
+                    permit = Some(peer_permit);
                     (data, Some(node))
                 }
                 None => {
@@ -367,37 +370,37 @@ impl Partial {
             };
             let counter = if supplier.is_some() { &context.peer_bytes } else { &context.source_bytes };
             counter.fetch_add(end - start, Ordering::Relaxed);
-            let written = data.clone();
+            let data_to_write = data.clone();
             // The claim and the permit move into the write and back, so that they outlast it even if this future is
             // dropped.
-            let write = move || match claim.partial.file.write_all_at(&written, start) {
+            let write = move || match claim.partial.file.write_all_at(&data_to_write, start) {
                 Ok(()) => Ok((claim, permit)),
                 Err(error) => Err(claim.partial.mark_tier_failed(&error)),
             };
             (claim, permit) = match blocking("write", write).await {
-                Ok(written) => written,
+                Ok(claim_and_permit) => claim_and_permit,
                 Err(error) => return Err(self.give_up(error)),
             };
             self.record_provenance(start, &data, supplier, source_only || context.is_shared());
             // If one read brought the whole file, it can be hashed from memory instead of from the disk.
-            whole = (data.len() as u64 == self.origin.file.bytes).then_some(data);
+            whole_contents = (data.len() as u64 == self.origin.file.bytes).then_some(data);
         }
         if !claim.mark_present() {
             return Ok(());
         }
         // Verify the file in the background, since a reader of one part need not wait for the verification.
         let partial = self.clone();
-        let finishing = blocking("keep file", move || {
+        let verification = blocking("keep file", move || {
             let _permit = permit;
-            partial.finish(&context, whole)
+            partial.finish(&context, whole_contents)
         });
-        let finishing = fluvial_runtime::spawn(finishing);
+        let verification = fluvial_runtime::spawn(verification);
         // Only a caller that asked for the whole file waits for the result.
-        if wanted.len() < self.parts().parts.len() {
+        if wanted_parts.len() < self.parts().parts.len() {
             return Ok(());
         }
-        match finishing.await {
-            Ok(finished) => finished,
+        match verification.await {
+            Ok(result) => result,
             Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
             Err(_) => Err(EngineError::Stopped { op: "load" }),
         }
@@ -441,27 +444,28 @@ impl Partial {
         }
     }
 
-    /// Verifies the fully fetched file and turns it into a cache object. `whole` has its contents if they are in
-    /// memory.
+    /// Verifies the fully fetched file and turns it into a cache object. `whole_contents` has its contents if they are
+    /// in memory.
     ///
     /// If the digest is wrong, all parts are marked as missing again. That is an error only if no other source is left.
-    fn finish(&self, context: &FetchContext, whole: Option<Bytes>) -> Result<(), EngineError> {
-        let taken = {
+    fn finish(&self, context: &FetchContext, whole_contents: Option<Bytes>) -> Result<(), EngineError> {
+        let taken_reservation = {
             let parts = self.parts();
             // Another task may have verified it meanwhile and restarted the download.
             if parts.left == 0 { self.reservation().take() } else { None }
         };
         // Without the reservation, another task is already verifying the file.
-        let Some(mut reservation) = taken else { return Ok(()) };
+        let Some(mut reservation) = taken_reservation else { return Ok(()) };
         self.epoch.fetch_add(1, Ordering::AcqRel);
 
-        // `finished` is `Ok(Some(()))` if the file was kept, and `Ok(None)` if its digest is wrong.
-        let verified = self.verify(whole).map_err(|error| reservation.mark_tier_failed("read cached file", &error));
-        let finished = verified.and_then(|checksums| match checksums {
+        // `outcome` is `Ok(Some(()))` if the file was kept, and `Ok(None)` if its digest is wrong.
+        let verified =
+            self.verify(whole_contents).map_err(|error| reservation.mark_tier_failed("read cached file", &error));
+        let outcome = verified.and_then(|checksums| match checksums {
             None => Ok(None),
             Some(checksums) => reservation.keep(&checksums, self.origin.proven_tag().as_deref()).map(Some),
         });
-        if matches!(finished, Ok(None))
+        if matches!(outcome, Ok(None))
             && let Err(error) = reservation.discard_checkpoint()
         {
             // A warning is enough, because the next digest check would detect the corruption again.
@@ -469,40 +473,43 @@ impl Partial {
         }
         let mut parts = self.parts();
         let mut will_retry = false;
-        match &finished {
+        match &outcome {
             Ok(Some(())) => {
                 parts.complete = true;
                 self.partials.remove_download(self);
             }
             Ok(None) => {
-                // If peers or an earlier run supplied parts, blame those and retry from the source. Otherwise blame the
-                // source, and retry from a fallback if there is one.
-                let suppliers = std::mem::take(&mut parts.from.suppliers);
-                will_retry = !suppliers.is_empty() || std::mem::take(&mut parts.from.earlier);
-                will_retry |= self.origin.start_again(!will_retry);
-                parts.mismatches += 1;
-                for node in suppliers {
-                    tracing::warn!(
-                        node,
-                        path = self.origin.file.path,
-                        "bytes from other nodes did not match the version"
-                    );
-                    context.peers.iter().for_each(|peers| peers.distrust(&node));
-                }
-                parts.from.source_only |= will_retry;
-                parts.refused += u32::from(!will_retry);
-                // Start the download again, with the same reservation.
-                parts.left = parts.parts.len();
-                parts.uncheckpointed = false;
-                parts.parts.fill(Part::Missing);
+                will_retry = self.restart_after_mismatch(context, &mut parts);
                 *self.reservation() = Some(reservation);
             }
             Err(_) => *self.reservation() = Some(reservation),
         }
         drop(parts);
-        let finished = finished.map_err(|error| self.give_up(error));
+        let outcome = outcome.map_err(|error| self.give_up(error));
         self.changed.notify_waiters();
-        if finished?.is_some() || will_retry { Ok(()) } else { Err(self.origin.mismatch()) }
+        if outcome?.is_some() || will_retry { Ok(()) } else { Err(self.origin.mismatch()) }
+    }
+
+    /// Blames the suppliers of a file whose digest is wrong, and marks all its parts as missing. Returns whether
+    /// another supplier is left to try.
+    fn restart_after_mismatch(&self, context: &FetchContext, parts: &mut Parts) -> bool {
+        // If peers or an earlier run supplied parts, blame those and retry from the source. Otherwise blame the
+        // source, and retry from a fallback if there is one.
+        let suppliers = std::mem::take(&mut parts.from.suppliers);
+        let mut will_retry = !suppliers.is_empty() || std::mem::take(&mut parts.from.earlier);
+        will_retry |= self.origin.start_again(!will_retry);
+        parts.mismatches += 1;
+        for node in suppliers {
+            tracing::warn!(node, path = self.origin.file.path, "bytes from other nodes did not match the version");
+            context.peers.iter().for_each(|peers| peers.distrust(&node));
+        }
+        parts.from.source_only |= will_retry;
+        parts.refused += u32::from(!will_retry);
+        // Start the download again.
+        parts.left = parts.parts.len();
+        parts.uncheckpointed = false;
+        parts.parts.fill(Part::Missing);
+        will_retry
     }
 
     /// Marks the file's tier as failed after a write error, and returns the error to report.
@@ -578,9 +585,9 @@ impl Drop for Partial {
             && parts.broken.is_none()
             && file.present_bytes() > 0
         {
-            let from = std::mem::take(&mut parts.from);
+            let provenance = std::mem::take(&mut parts.from);
             drop(parts);
-            reservation.suspend(file, from);
+            reservation.suspend(file, provenance);
         }
         self.partials.remove_download(self);
     }

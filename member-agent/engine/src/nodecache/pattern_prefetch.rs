@@ -87,13 +87,13 @@ async fn prefetch_access(shared: &Arc<Shared>, uid: &str, root: Root, access: &A
     if RelativePath::parse(&access.path).is_err() {
         return Ok(());
     }
-    let found = with_index(shared, "replay", {
+    let lookup = with_index(shared, "replay", {
         let uid = uid.to_owned();
         let path = access.path.clone();
         move |inner| inner.index.openable(&uid, root, &path)
     })
     .await?;
-    let Openable { dataset, file: Some((file, None)) } = found else { return Ok(()) };
+    let Openable { dataset, file: Some((file, None)) } = lookup else { return Ok(()) };
     let size = file.bytes;
     if !shared.store.has_space(size) {
         return Ok(());
@@ -104,18 +104,18 @@ async fn prefetch_access(shared: &Arc<Shared>, uid: &str, root: Root, access: &A
     else {
         return Ok(());
     };
-    let whole = [(0, u32::try_from(size.div_ceil(PART_BYTES)).unwrap_or(u32::MAX))];
-    for (from, to) in if access.ranges.is_empty() { &whole } else { access.ranges.as_slice() } {
+    let whole_file = [(0, u32::try_from(size.div_ceil(PART_BYTES)).unwrap_or(u32::MAX))];
+    for (first_part, end_part) in if access.ranges.is_empty() { &whole_file } else { access.ranges.as_slice() } {
         // Fetch in steps of at most half of the prefetch permits, so that other files can proceed too.
-        let mut at = u64::from(*from) * PART_BYTES;
-        let end = (u64::from(*to) * PART_BYTES).min(size);
-        while at < end {
-            let length = (end - at).min(u64::from(shared.prefetched / 2).max(1) * PART_BYTES);
+        let mut offset = u64::from(*first_part) * PART_BYTES;
+        let end = (u64::from(*end_part) * PART_BYTES).min(size);
+        while offset < end {
+            let length = (end - offset).min(u64::from(shared.prefetched / 2).max(1) * PART_BYTES);
             let parts = u32::try_from(length.div_ceil(PART_BYTES)).unwrap_or(1);
             let permit = shared.pattern_prefetches.acquire_many(parts).await;
             let _permit = permit.map_err(|_| EngineError::Stopped { op: "replay" })?;
-            partial.prefetch_range(at, length).await?;
-            at += length;
+            partial.prefetch_range(offset, length).await?;
+            offset += length;
         }
     }
     Ok(())

@@ -82,7 +82,7 @@ pub(super) async fn prefetch(
     let paths = PathRanges::new(paths);
     let root = shared.fetch.resolve(uid, *root);
     let version = DatasetVersion { uid: uid.clone(), root };
-    let (dataset, mut done) = initial_progress(shared, &version, &paths).await?;
+    let (dataset, mut totals) = initial_progress(shared, &version, &paths).await?;
     let mounts = shared.fetch.mounts_of(uid, root)?;
     let budget =
         if *page_cache { Some(blocking("read memory usage", || Ok(Budget::of_this_machine())).await?) } else { None };
@@ -93,58 +93,59 @@ pub(super) async fn prefetch(
     let run = Run { shared: shared.clone(), dataset, of: version, mounts, budget, in_flight: Mutex::default() };
     // A load that is larger than the whole cache cannot succeed. Limit it to the free space, so that it does not evict
     // other datasets' files in vain.
-    let room = shared.store.room_if_exceeded(most_bytes.map_or(done.bytes_total, |most| most.min(done.bytes_total)));
+    let room =
+        shared.store.room_if_exceeded(most_bytes.map_or(totals.bytes_total, |limit| limit.min(totals.bytes_total)));
     let mut allowance = Allowance { most_bytes: *most_bytes, taken: 0, room };
     let mut first_fault = None;
-    let mut without_space = Vec::new();
+    let mut skipped_files = Vec::new();
     let mut queue = VecDeque::new();
     // The path after which the next batch starts, or `None` once the index has no more files.
-    let mut after = Some(String::new());
-    let mut running = FuturesUnordered::new();
+    let mut cursor = Some(String::new());
+    let mut running_loads = FuturesUnordered::new();
     let mut tick = tokio::time::interval(REPORT_INTERVAL);
     loop {
         // Refill the queue from the index, and start as many files as the limits allow.
         if queue.is_empty()
-            && let Some(from) = after.take()
+            && let Some(last_path) = cursor.take()
         {
-            let batch = run.next_batch(&paths, from).await?;
-            after = batch.last().map(|(file, _)| file.path.clone());
+            let batch = run.next_batch(&paths, last_path).await?;
+            cursor = batch.last().map(|(file, _)| file.path.clone());
             queue.extend(batch);
         }
-        while running.len() < PARALLEL_FILES
+        while running_loads.len() < PARALLEL_FILES
             && let Some((file, tier)) = queue.pop_front()
         {
             if allowance.take(file.bytes, tier.is_some()) {
-                running.push(run.file(file, tier));
+                running_loads.push(run.file(file, tier));
             } else {
-                without_space.push(SkippedFile { path: file.path, bytes: file.bytes });
+                skipped_files.push(SkippedFile { path: file.path, bytes: file.bytes });
             }
         }
-        if running.is_empty() {
-            if after.is_none() {
+        if running_loads.is_empty() {
+            if cursor.is_none() {
                 break;
             }
             // No file of this batch fitted, so go on with the next batch.
             continue;
         }
         // Wait for a file to end, and report the progress at each tick meanwhile.
-        let (bytes, ended) = tokio::select! {
+        let (bytes, outcome) = tokio::select! {
             biased;
-            Some(ended) = running.next() => ended,
+            Some(outcome) = running_loads.next() => outcome,
             _ = tick.tick() => {
-                let bytes_done = done.bytes_done + run.bytes_in_flight();
-                progress.send_replace(PrefetchProgress { bytes_done, ..done.clone() });
+                let bytes_done = totals.bytes_done + run.bytes_in_flight();
+                progress.send_replace(PrefetchProgress { bytes_done, ..totals.clone() });
                 continue;
             }
         };
-        match ended {
+        match outcome {
             Ok(Ended::Present { in_memory, left_out }) => {
-                done.files_done += 1;
-                done.bytes_done += bytes;
-                done.page_cache_bytes += in_memory;
-                done.page_cache_left_out += left_out;
+                totals.files_done += 1;
+                totals.bytes_done += bytes;
+                totals.page_cache_bytes += in_memory;
+                totals.page_cache_left_out += left_out;
             }
-            Ok(Ended::NoSpace { path }) => without_space.push(SkippedFile { path, bytes }),
+            Ok(Ended::NoSpace { path }) => skipped_files.push(SkippedFile { path, bytes }),
             // The other files would fail the same way; the caller retries.
             Err(error) if error.is_transient() => return Err(error),
             // This fault concerns one file, so the others are loaded before it is reported.
@@ -153,14 +154,14 @@ pub(super) async fn prefetch(
             }
         }
     }
-    drop(running);
+    drop(running_loads);
     if let Some(error) = first_fault {
         return Err(error);
     }
-    done.without_space = no_space_message(&without_space);
-    done.page_cache_budget = run.budget.as_ref().map_or(0, Budget::budget);
-    progress.send_replace(done.clone());
-    Ok(done)
+    totals.without_space = no_space_message(&skipped_files);
+    totals.page_cache_budget = run.budget.as_ref().map_or(0, Budget::budget);
+    progress.send_replace(totals.clone());
+    Ok(totals)
 }
 
 /// Returns the dataset's name, and a progress report that has only the totals of the files below `paths`.

@@ -23,17 +23,17 @@ fn damaged(path: &RelativePath) -> EngineError {
 
 /// Reads a range for another node, and checks cached data against its hashes. Missing parts are fetched from the source
 /// only. Fails if the nodes have different source versions of the file.
-pub(super) async fn serve(shared: &Arc<Shared>, asked: SharedRange) -> Result<Bytes, EngineError> {
-    let SharedRange { uid, root, path, tag, offset, length, .. } = asked;
+pub(super) async fn serve(shared: &Arc<Shared>, request: SharedRange) -> Result<Bytes, EngineError> {
+    let SharedRange { uid, root, path, tag, offset, length, .. } = request;
     // A request must start on a part boundary, and is limited to one range to bound memory.
     if length > RANGE_BYTES || !offset.is_multiple_of(PART_BYTES) {
         let source = std::io::Error::from(std::io::ErrorKind::InvalidInput);
         return Err(EngineError::Io { op: "share", file: path.to_string(), source });
     }
-    let OpenedObject { tag: known_tag, file: OpenFile { size, contents, checked, lease }, .. } =
+    let OpenedObject { tag: known_tag, file: OpenFile { size, contents, checked: checked_file, lease }, .. } =
         open_for_peer(shared, &uid, root, &path).await?;
-    if let (Some(requested_tag), Some(known)) = (&tag, &known_tag)
-        && requested_tag != known
+    if let (Some(requested_tag), Some(local_tag)) = (&tag, &known_tag)
+        && requested_tag != local_tag
     {
         let dataset = uid;
         let path = path.to_string();
@@ -48,10 +48,10 @@ pub(super) async fn serve(shared: &Arc<Shared>, asked: SharedRange) -> Result<By
     match contents {
         Contents::Uncached(reader) => reader.read(offset, length).await,
         Contents::Complete(_) => {
-            let checked = checked.ok_or_else(|| damaged(&path))?;
+            let checked_file = checked_file.ok_or_else(|| damaged(&path))?;
             blocking("share", move || {
                 let _lease = lease;
-                checked.read(offset, length)
+                checked_file.read(offset, length)
             })
             .await
         }

@@ -133,9 +133,9 @@ impl Store {
         let index_directory = index.with_file_name(".");
         let mut index = Index::open(index)?;
         verify_unsynced(&mut index, &tiers)?;
-        let mut used = vec![0; tiers.len()];
-        let mut known: Vec<HashSet<String>> = vec![HashSet::new(); tiers.len()];
-        let mut gone = Vec::new();
+        let mut used_bytes = vec![0; tiers.len()];
+        let mut object_ids_by_tier: Vec<HashSet<String>> = vec![HashSet::new(); tiers.len()];
+        let mut lost_objects = Vec::new();
         // Keep the objects whose file is still in a configured tier and has the right size, and forget the others.
         for object in index.objects()? {
             let tier = tiers.iter().position(|tier| key(tier) == object.tier);
@@ -144,16 +144,16 @@ impl Store {
             });
             match intact_in {
                 Some(tier) => {
-                    used[tier] += object.bytes;
-                    known[tier].insert(object.id);
+                    used_bytes[tier] += object.bytes;
+                    object_ids_by_tier[tier].insert(object.id);
                 }
                 None => {
                     tracing::warn!(object = object.id, "cached file is gone or damaged; it will be fetched again");
-                    gone.push(object);
+                    lost_objects.push(object);
                 }
             }
         }
-        index.forget(&gone)?;
+        index.forget(&lost_objects)?;
         // Earlier releases did not mark the files that they had verified.
         for object in index.take_unmarked()? {
             // If marking fails, the file is only verified again when it is opened.
@@ -161,29 +161,31 @@ impl Store {
                 fs::File::open(object_path(Path::new(&object.tier), &object.id)).and_then(|file| mark_verified(&file));
         }
         // Interrupted downloads keep the space for their whole file, so that they can be resumed.
-        let suspended = recover_suspended(&index, &tiers, &used)?;
-        let mut promised = vec![0; used.len()];
-        suspended.iter().for_each(|suspended| promised[suspended.tier] += suspended.file.bytes);
+        let suspended = recover_suspended(&index, &tiers, &used_bytes)?;
+        let mut reserved_bytes = vec![0; used_bytes.len()];
+        suspended.iter().for_each(|suspended| reserved_bytes[suspended.tier] += suspended.file.bytes);
         // Only now is it known which files to keep. Any other file would take space that no quota counts.
         for (number, tier) in tiers.iter().enumerate() {
-            let unfinished = tier.dir.join(UNFINISHED);
-            fs::create_dir_all(&unfinished).map_err(failed("make directory", &unfinished))?;
-            make_private(&unfinished);
+            let unfinished_dir = tier.dir.join(UNFINISHED);
+            fs::create_dir_all(&unfinished_dir).map_err(failed("make directory", &unfinished_dir))?;
+            make_private(&unfinished_dir);
             make_private(&tier.dir.join(OBJECTS));
-            let partial_files =
-                suspended.iter().filter(|suspended| suspended.tier == number).map(|found| found.file.file.clone());
-            remove_others(&unfinished, &partial_files.collect())?;
+            let partial_files = suspended
+                .iter()
+                .filter(|suspended| suspended.tier == number)
+                .map(|download| download.file.file.clone());
+            remove_others(&unfinished_dir, &partial_files.collect())?;
             for fan_out in fan_out_directories(tier)? {
-                remove_others(&fan_out, &known[number])?;
+                remove_others(&fan_out, &object_ids_by_tier[number])?;
             }
         }
         let inner = Inner {
             index,
             open: HashMap::new(),
-            promised,
+            promised: reserved_bytes,
             suspended,
-            tier_failure: vec![None; used.len()],
-            used,
+            tier_failure: vec![None; used_bytes.len()],
+            used: used_bytes,
             unsynced: Vec::new(),
             synced_at: Instant::now(),
             loads: Vec::new(),
@@ -231,15 +233,15 @@ impl Store {
     /// Opens an object, which is protected from eviction while the lease lives. If its file is missing or unreadable,
     /// removes it from the index and returns `None`.
     ///
-    /// `opened` is the recorded last open time, which is updated only if it is older than `OPEN_TIME_GRANULARITY`.
+    /// `last_opened` is the recorded last open time, which is updated only if it is older than `OPEN_TIME_GRANULARITY`.
     pub(super) fn open_object(
         self: &Arc<Self>,
         object: &Object,
-        opened: i64,
+        last_opened: i64,
     ) -> Result<Option<(fs::File, Lease)>, EngineError> {
         let id = &object.id;
         let mut inner = self.lock();
-        let tier = self.tiers.iter().position(|known| key(known) == object.tier);
+        let tier = self.tiers.iter().position(|configured_tier| key(configured_tier) == object.tier);
         let file = match tier.map(|tier| fs::File::open(object_path(&self.tiers[tier].dir, id))) {
             Some(Ok(file)) => file,
             // Running out of file descriptors is not a disk failure.
@@ -250,14 +252,14 @@ impl Store {
             _ if inner.index.tier_of(id)?.as_ref() != Some(&object.tier) => return Ok(None),
             // The index has the object, but its file cannot be opened. Forget it, and skip the tier for a while if the
             // cause is anything but a missing file.
-            lost => {
+            failed_open => {
                 inner.index.forget(std::slice::from_ref(object))?;
                 self.report_damage(&inner, object, "it cannot be opened")?;
                 if let Some(tier) = tier {
                     inner.used[tier] = inner.used[tier].saturating_sub(object.bytes);
                 }
                 drop(inner);
-                if let (Some(tier), Some(Err(error))) = (tier, lost)
+                if let (Some(tier), Some(Err(error))) = (tier, failed_open)
                     && error.kind() != io::ErrorKind::NotFound
                 {
                     self.mark_tier_failed(tier, "open cached file", &error);
@@ -266,7 +268,7 @@ impl Store {
             }
         };
         let now = now();
-        if now.saturating_sub(opened) > OPEN_TIME_GRANULARITY {
+        if now.saturating_sub(last_opened) > OPEN_TIME_GRANULARITY {
             inner.index.opened(std::slice::from_ref(id), now)?;
         }
         Ok(Some((file, self.leased(&mut inner, id))))
@@ -329,22 +331,22 @@ impl Store {
     pub(super) fn sync(&self, force: bool) -> Result<(), EngineError> {
         let objects = {
             let mut inner = self.lock();
-            let due = inner.unsynced.len() >= SYNC_BATCH || inner.synced_at.elapsed() >= SYNC_INTERVAL;
-            if inner.unsynced.is_empty() || !(due || force) {
+            let is_due = inner.unsynced.len() >= SYNC_BATCH || inner.synced_at.elapsed() >= SYNC_INTERVAL;
+            if inner.unsynced.is_empty() || !(is_due || force) {
                 return Ok(());
             }
             inner.synced_at = Instant::now();
             std::mem::take(&mut inner.unsynced)
         };
         let failed_tiers = self.sync_tiers(|_| true);
-        let (lost, synced): (Vec<_>, Vec<_>) =
+        let (lost_objects, synced_objects): (Vec<_>, Vec<_>) =
             objects.into_iter().partition(|object| failed_tiers.contains(&object.tier));
         let mut inner = self.lock();
-        inner.index.forget(&lost)?;
-        if let Err(error) = self.remove(&mut inner, &lost) {
+        inner.index.forget(&lost_objects)?;
+        if let Err(error) = self.remove(&mut inner, &lost_objects) {
             tracing::warn!(error = &error as &dyn std::error::Error, "cannot remove files that failed to sync");
         }
-        inner.index.synced(&synced)
+        inner.index.synced(&synced_objects)
     }
 
     /// Syncs the tiers whose key `chosen` accepts, and returns the keys of those that failed. The store must not be
@@ -377,17 +379,17 @@ impl Store {
         })
     }
 
-    /// Sums the capacity and usage of the tiers for each medium. `used` returns the bytes in the tier with a given
-    /// number.
-    fn by_medium(&self, used: impl Fn(usize) -> u64) -> Vec<MediumUsage> {
+    /// Sums the capacity and usage of the tiers for each medium. `used_bytes` returns the bytes in the tier with a
+    /// given number.
+    fn by_medium(&self, used_bytes: impl Fn(usize) -> u64) -> Vec<MediumUsage> {
         let mut media: Vec<MediumUsage> = Vec::new();
         for (number, tier) in self.tiers.iter().enumerate() {
-            let at = media.iter().position(|medium| medium.medium == tier.medium).unwrap_or_else(|| {
+            let index = media.iter().position(|medium| medium.medium == tier.medium).unwrap_or_else(|| {
                 media.push(MediumUsage { medium: tier.medium.clone(), ..MediumUsage::default() });
                 media.len() - 1
             });
-            media[at].cached_bytes += used(number);
-            media[at].capacity_bytes = media[at].capacity_bytes.saturating_add(tier.quota_bytes);
+            media[index].cached_bytes += used_bytes(number);
+            media[index].capacity_bytes = media[index].capacity_bytes.saturating_add(tier.quota_bytes);
         }
         media
     }
@@ -439,8 +441,8 @@ fn verify_unsynced(index: &mut Index, tiers: &[Tier]) -> Result<(), EngineError>
     if unsynced.is_empty() {
         return Ok(());
     }
-    let mut intact = Vec::new();
-    let mut lost = Vec::new();
+    let mut intact_objects = Vec::new();
+    let mut lost_objects = Vec::new();
     for (object, digest) in unsynced {
         let file = tiers.iter().find(|tier| key(tier) == object.tier).map(|tier| object_path(&tier.dir, &object.id));
         let actual_digest = file.and_then(|file| fs::File::open(file).ok()).and_then(|file| {
@@ -448,17 +450,17 @@ fn verify_unsynced(index: &mut Index, tiers: &[Tier]) -> Result<(), EngineError>
             has_size.then(|| Checksums::of_file(&file, object.bytes).ok()).flatten().map(|checksums| checksums.digest)
         });
         if actual_digest == Some(digest) {
-            intact.push(object);
+            intact_objects.push(object);
         } else {
             tracing::warn!(object = object.id, "cached file did not reach the disk; it will be fetched again");
-            lost.push(object);
+            lost_objects.push(object);
         }
     }
     for tier in tiers {
         sync_tier(tier).map_err(failed("sync", &tier.dir))?;
     }
-    index.forget(&lost)?;
-    index.synced(&intact)
+    index.forget(&lost_objects)?;
+    index.synced(&intact_objects)
 }
 
 /// Turns the previous run's checkpoints into suspended downloads.
@@ -466,26 +468,26 @@ fn verify_unsynced(index: &mut Index, tiers: &[Tier]) -> Result<(), EngineError>
 /// One is kept only if its file exists, is still needed, and fits into its tier beside the `used` bytes. The other
 /// checkpoints are deleted.
 fn recover_suspended(index: &Index, tiers: &[Tier], used: &[u64]) -> Result<VecDeque<Suspended>, EngineError> {
-    let mut recovered = VecDeque::new();
-    let mut taken = used.to_vec();
+    let mut downloads = VecDeque::new();
+    let mut occupied_bytes = used.to_vec();
     for file in index.unfinished()? {
         let tier = tiers.iter().position(|tier| key(tier) == file.tier);
         let usable_tier = tier.filter(|tier| {
             let length =
                 fs::metadata(tiers[*tier].dir.join(UNFINISHED).join(&file.file)).map(|metadata| metadata.len());
             length.is_ok_and(|bytes| bytes == file.bytes)
-                && taken[*tier].saturating_add(file.bytes) <= tiers[*tier].quota_bytes
+                && occupied_bytes[*tier].saturating_add(file.bytes) <= tiers[*tier].quota_bytes
         });
-        let wanted = index.is_used(&file.object)? && index.tier_of(&file.object)?.is_none();
+        let is_needed = index.is_used(&file.object)? && index.tier_of(&file.object)?.is_none();
         match usable_tier {
-            Some(tier) if wanted && recovered.len() < MAX_SUSPENDED => {
-                taken[tier] += file.bytes;
-                recovered.push_back(Suspended { file, from: Provenance::earlier(), tier, checkpointed: true });
+            Some(tier) if is_needed && downloads.len() < MAX_SUSPENDED => {
+                occupied_bytes[tier] += file.bytes;
+                downloads.push_back(Suspended { file, from: Provenance::earlier(), tier, checkpointed: true });
             }
             _ => index.forget_unfinished(&file.object, &file.file)?,
         }
     }
-    Ok(recovered)
+    Ok(downloads)
 }
 
 /// Syncs a tier's file system.

@@ -106,9 +106,9 @@ impl Direct {
     /// Returns `None` if no buffer is free, or if this one was already dropped.
     fn piece_at(&self, offset: u64) -> Option<Arc<Piece>> {
         let number = offset / PIECE;
-        let last = (self.inner.origin.file.bytes - 1) / PIECE;
+        let last_number = (self.inner.origin.file.bytes - 1) / PIECE;
         let mut window = self.window();
-        for piece in window.begin(number, last, &self.inner.shared.pieces) {
+        for piece in window.begin(number, last_number, &self.inner.shared.pieces) {
             if piece.number == number {
                 continue;
             }

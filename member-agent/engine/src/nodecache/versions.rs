@@ -14,7 +14,7 @@ pub(super) fn prepare(
     shared: &Shared,
     main: &CacheRequest,
     others: &[CacheRequest],
-    mounted: &[Root],
+    mounted_roots: &[Root],
 ) -> Result<(), EngineError> {
     let uid = &main.dataset.uid;
     let mut requests: Vec<CacheRequest> = std::iter::once(main).chain(others).cloned().collect();
@@ -22,21 +22,21 @@ pub(super) fn prepare(
     let mut inner = shared.store.lock();
     // A mounted version that is prepared but no longer requested is kept as an on-demand cache, with its earlier
     // sources.
-    for mounted_root in mounted {
+    for mounted_root in mounted_roots {
         let root = shared.fetch.resolve(uid, *mounted_root);
-        if requests.iter().any(|request| request.root == *mounted_root || request.aliases.contains(mounted_root))
-            || inner.index.prepared(uid, root, "").is_err()
-        {
+        let is_requested =
+            requests.iter().any(|request| request.root == *mounted_root || request.aliases.contains(mounted_root));
+        if is_requested || inner.index.prepared(uid, root, "").is_err() {
             continue;
         }
-        let earlier = shared.fetch.alternatives(uid, root);
-        let last = earlier.last();
-        let fallbacks = last.into_iter().flat_map(|last| &last.fallbacks);
+        let earlier_sources = shared.fetch.alternatives(uid, root);
+        let last_sources = earlier_sources.last();
+        let fallbacks = last_sources.into_iter().flat_map(|last| &last.fallbacks);
         let request = CacheRequest {
             root,
             aliases: vec![*mounted_root],
-            sources: last.map_or_else(|| main.sources.clone(), |last| last.mounts.clone()),
-            sources_may_change: last.is_none_or(|last| last.may_change),
+            sources: last_sources.map_or_else(|| main.sources.clone(), |last| last.mounts.clone()),
+            sources_may_change: last_sources.is_none_or(|last| last.may_change),
             fallbacks: fallbacks
                 .map(|fallback| Fallback { sources: fallback.mounts.clone(), may_change: fallback.may_change })
                 .collect(),
@@ -49,9 +49,9 @@ pub(super) fn prepare(
     }
 
     // Record the versions, and delete the files and suspended downloads that are no longer used.
-    let dropped = inner.index.set_versions(uid, &requests, &shared.blocks)?;
+    let unreferenced_objects = inner.index.set_versions(uid, &requests, &shared.blocks)?;
     shared.fetch.mounts().insert(uid.clone(), sources);
-    shared.store.remove(&mut inner, &dropped)?;
+    shared.store.remove(&mut inner, &unreferenced_objects)?;
     inner.discard_unused(&shared.store)?;
     shared.orders.prepared(uid, &inner.index)
 }
@@ -70,13 +70,13 @@ pub(super) fn status(shared: &Shared, uid: &str) -> Result<Option<CacheReport>, 
 /// Reports the phase and totals of the version with this key, or `None` if it is not prepared.
 fn status_of(shared: &Shared, key: &str) -> Result<Option<CacheReport>, EngineError> {
     let partial_files = shared.partials.present_bytes();
-    let (totals, partial) = {
+    let (totals, lacks_space) = {
         let inner = shared.store.lock();
         (store::totals(&inner, key, partial_files)?, inner.partial.contains_key(key))
     };
     let Some(totals) = totals else { return Ok(None) };
-    let complete = totals.cached_files == totals.total_files;
-    let phase = match (complete, totals.on_demand, partial) {
+    let is_complete = totals.cached_files == totals.total_files;
+    let phase = match (is_complete, totals.on_demand, lacks_space) {
         (true, ..) => CachePhase::Ready,
         (false, true, _) => CachePhase::OnDemand,
         (false, false, true) => CachePhase::Partial,

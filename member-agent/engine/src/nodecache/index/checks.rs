@@ -30,8 +30,8 @@ impl Index {
     pub(in crate::nodecache) fn checksums(&self, id: &str) -> Result<Option<Checksums>, EngineError> {
         let sql = "SELECT digest, blocks FROM objects LEFT JOIN checksums ON object = id WHERE id = ?1";
         let read = || self.connection.prepare_cached(sql)?.query_row([id], |row| row.try_into()).optional();
-        let found: Option<(String, Option<Vec<u8>>)> = read().map_err(failed("look up checksums"))?;
-        Ok(found.map(|(digest, blocks)| Checksums {
+        let columns: Option<(String, Option<Vec<u8>>)> = read().map_err(failed("look up checksums"))?;
+        Ok(columns.map(|(digest, blocks)| Checksums {
             // A digest that cannot be parsed becomes one that matches no file.
             digest: digest.parse().unwrap_or_else(|_| Digest::of(digest.as_bytes())),
             blocks: blocks.unwrap_or_default().as_chunks().0.iter().copied().map(u32::from_le_bytes).collect(),

@@ -74,30 +74,30 @@ impl Index {
         blocks: &BlockStore,
     ) -> Result<Vec<Object>, EngineError> {
         // The main version's key is the dataset's uid. The keys of the others are `UID@ROOT`.
-        let mut wanted: BTreeMap<String, &CacheRequest> =
+        let mut versions_to_add: BTreeMap<String, &CacheRequest> =
             requests.iter().take(1).map(|main| (uid.to_owned(), main)).collect();
         for other in requests.iter().filter(|other| other.root != requests[0].root) {
-            wanted.entry(format!("{uid}@{}", other.root)).or_insert(other);
+            versions_to_add.entry(format!("{uid}@{}", other.root)).or_insert(other);
         }
         // A stored version with the requested settings stays as it is. All others are replaced. Both kinds can donate
         // their objects to the new versions.
         let mut donors = Vec::new();
-        for (key, stored) in versions_of(&self.connection, uid).map_err(failed(OP))? {
-            let is_replaced = wanted.get(&key).is_none_or(|request| Selected::of(request) != stored);
+        for (key, stored_settings) in versions_of(&self.connection, uid).map_err(failed(OP))? {
+            let is_replaced = versions_to_add.get(&key).is_none_or(|request| Selected::of(request) != stored_settings);
             if !is_replaced {
-                wanted.remove(&key);
+                versions_to_add.remove(&key);
             }
-            donors.push(Donor { key, root: stored.root, is_replaced });
+            donors.push(Donor { key, root: stored_settings.root, is_replaced });
         }
-        if wanted.is_empty() && donors.iter().all(|donor| !donor.is_replaced) {
+        if versions_to_add.is_empty() && donors.iter().all(|donor| !donor.is_replaced) {
             return Ok(Vec::new());
         }
         // Sync this transaction, because rows must be durably deleted before their files.
         self.memo.take();
         self.synchronous("FULL").map_err(failed(OP))?;
-        let dropped = self.replace(wanted, donors, blocks);
+        let unreferenced_objects = self.replace(versions_to_add, donors, blocks);
         self.synchronous("NORMAL").map_err(failed(OP))?;
-        dropped
+        unreferenced_objects
     }
 
     /// In one transaction, adds the `new` versions and removes the existing ones (`donors`) that are marked as
@@ -160,14 +160,14 @@ fn add_version(
     key: &str,
     request: &CacheRequest,
     donors: &[Donor],
-    get: &impl Fn(&BlockHash) -> Option<Bytes>,
+    get_block: &impl Fn(&BlockHash) -> Option<Bytes>,
 ) -> Result<(), EngineError> {
     let Selected { root, paths, on_demand } = Selected::of(request);
     let sql = "INSERT INTO uses(uid, path, object, bytes, mtime, digest, wanted) VALUES(?1, ?2, ?3, ?4, ?5, ?6, ?7)";
     let mut insert = connection.prepare_cached(sql).map_err(failed(OP))?;
     let selection = Selection::new(&request.paths);
-    let mut links = 0u64;
-    for step in walk(request.root, get) {
+    let mut symlink_count = 0u64;
+    for step in walk(request.root, get_block) {
         let (path, entry) = step.map_err(|error| EngineError::Manifest {
             dataset: request.dataset.name.clone(),
             root: request.root,
@@ -177,10 +177,10 @@ fn add_version(
         match entry {
             Entry::File(file) => {
                 let digest = file.digest.map(|digest| digest.to_string());
-                let shared = shared_object(connection, donors, &root, &path, &file).map_err(failed(OP))?;
+                let donated_object = shared_object(connection, donors, &root, &path, &file).map_err(failed(OP))?;
                 let id_from_path =
                     || Digest::of(format!("{}\0{root}\0{path}", request.dataset.uid).as_bytes()).to_string();
-                let object = shared.or_else(|| digest.clone()).unwrap_or_else(id_from_path);
+                let object = donated_object.or_else(|| digest.clone()).unwrap_or_else(id_from_path);
                 let row = params![
                     key,
                     path.as_str(),
@@ -192,13 +192,13 @@ fn add_version(
                 ];
                 insert.execute(row).map_err(failed(OP))?;
             }
-            Entry::Symlink { .. } if is_selected => links += 1,
+            Entry::Symlink { .. } if is_selected => symlink_count += 1,
             Entry::Symlink { .. } | Entry::Directory { .. } => {}
         }
     }
     let sql =
         "INSERT INTO datasets(uid, name, root, paths, pinned, on_demand, links) VALUES(?1, ?2, ?3, ?4, ?5, ?6, ?7)";
-    let row = params![key, request.dataset.name, root, paths, request.pinned, on_demand, stored(links)];
+    let row = params![key, request.dataset.name, root, paths, request.pinned, on_demand, stored(symlink_count)];
     connection.execute(sql, row).map(drop).map_err(failed(OP))
 }
 
@@ -224,19 +224,19 @@ fn shared_object(
         };
     }
     let digest = file.digest.map(|digest| digest.to_string());
-    let mut not_fetched = None;
+    let mut unfetched_object = None;
     for donor in donors {
         let sql = if donor.is_replaced { select_from!("previous") } else { select_from!("uses") };
         let values = params![donor.key, path.as_str(), stored(file.size), file.mtime_ns, digest];
         match connection.prepare_cached(sql)?.query_row(values, |row| Ok((row.get(0)?, row.get(1)?))).optional()? {
             Some((object, true)) => return Ok(Some(object)),
             Some((object, false)) if !donor.is_replaced || donor.root == root => {
-                not_fetched = not_fetched.or(Some(object))
+                unfetched_object = unfetched_object.or(Some(object))
             }
             _ => {}
         }
     }
-    Ok(not_fetched)
+    Ok(unfetched_object)
 }
 
 /// Deletes the rows of objects in `previous` that are now unreferenced, and empties it.

@@ -47,13 +47,14 @@ impl Store {
             return Ok(None);
         }
         let tier = loop {
-            let mut found = usable_tiers.iter().copied().find(|tier| self.bytes_to_free(&inner, *tier, bytes) == 0);
+            let mut tier_with_space =
+                usable_tiers.iter().copied().find(|tier| self.bytes_to_free(&inner, *tier, bytes) == 0);
             for tier in &usable_tiers {
-                if found.is_none() && self.make_space(&mut inner, *tier, bytes)? {
-                    found = Some(*tier);
+                if tier_with_space.is_none() && self.make_space(&mut inner, *tier, bytes)? {
+                    tier_with_space = Some(*tier);
                 }
             }
-            match found {
+            match tier_with_space {
                 Some(tier) => break tier,
                 None if inner.discard_oldest(self) => {}
                 None => return Ok(None),
@@ -129,29 +130,35 @@ impl Store {
         inner.index.max_evictable(&key(&self.tiers[tier])).is_none_or(|max| bytes <= max)
     }
 
-    /// Chooses at most `max` objects to evict to free `aim` bytes, and returns them with their total size. Skips
-    /// objects that are open or that a running load needs.
-    fn choose(&self, inner: &Inner, tier: usize, aim: u64, max: usize) -> Result<(Vec<Object>, u64), EngineError> {
+    /// Chooses at most `max_objects` objects to evict to free `bytes_to_free`, and returns them with their total
+    /// size. Skips objects that are open or that a running load needs.
+    fn choose(
+        &self,
+        inner: &Inner,
+        tier: usize,
+        bytes_to_free: u64,
+        max_objects: usize,
+    ) -> Result<(Vec<Object>, u64), EngineError> {
         let tier = key(&self.tiers[tier]);
-        let mut chosen = Vec::new();
-        let mut sum = 0_u64;
-        let mut open = Vec::new();
+        let mut victims = Vec::new();
+        let mut victim_bytes = 0_u64;
+        let mut open_ids = Vec::new();
         let search = inner.index.visit_evictable(&tier, |object| {
-            if sum >= aim || chosen.len() >= max {
+            if victim_bytes >= bytes_to_free || victims.len() >= max_objects {
                 return Ok(ControlFlow::Break(()));
             }
             if inner.open.contains_key(&object.id) {
-                open.push(object.id);
+                open_ids.push(object.id);
             } else if !is_needed_by_load(inner, &object.id)? {
-                sum += object.bytes;
-                chosen.push(object);
+                victim_bytes += object.bytes;
+                victims.push(object);
             }
             Ok(ControlFlow::Continue(()))
         })?;
         if search.is_continue() {
-            inner.index.set_max_evictable(tier, sum, open);
+            inner.index.set_max_evictable(tier, victim_bytes, open_ids);
         }
-        Ok((chosen, sum))
+        Ok((victims, victim_bytes))
     }
 
     /// Evicts a dataset's on-demand files, partial ones first, until it uses at most `most_bytes`. Keeps open and
@@ -164,19 +171,19 @@ impl Store {
         if bytes(store::totals(&inner, uid, Vec::new())?) > most_bytes {
             inner.discard_partial_files(self, uid)?;
         }
-        let mut remaining = bytes(inner.index.totals(uid)?);
-        let mut chosen = Vec::new();
+        let mut remaining_bytes = bytes(inner.index.totals(uid)?);
+        let mut victims = Vec::new();
         for object in inner.index.on_demand_objects_of(uid)? {
-            if remaining <= most_bytes {
+            if remaining_bytes <= most_bytes {
                 break;
             }
             if !inner.open.contains_key(&object.id) && !is_needed_by_load(&inner, &object.id)? {
-                remaining = remaining.saturating_sub(object.bytes);
-                chosen.push(object);
+                remaining_bytes = remaining_bytes.saturating_sub(object.bytes);
+                victims.push(object);
             }
         }
-        inner.index.forget(&chosen)?;
-        self.remove(&mut inner, &chosen)
+        inner.index.forget(&victims)?;
+        self.remove(&mut inner, &victims)
     }
 
     /// Whether a file fits below some tier's high watermark without eviction.
@@ -289,11 +296,11 @@ impl Reservation {
         }
         let file = object_path(&tier.dir, id);
         let directory = file.parent().unwrap_or(&tier.dir);
-        let write = || {
+        let move_into_place = || {
             fs::DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
             fs::rename(self.path(), &file)
         };
-        if let Err(error) = write() {
+        if let Err(error) = move_into_place() {
             drop(inner);
             return Err(self.mark_tier_failed("store cached file", &error));
         }
