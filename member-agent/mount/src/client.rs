@@ -371,32 +371,36 @@ impl Remote {
     ///
     /// With `confirm`, the agent is asked even if the range has arrived, unless the file has been verified.
     async fn fill(&self, offset: u64, end: u64, confirm: bool) -> io::Result<Option<Arc<File>>> {
-        let cached_file = || self.cached_file(offset, end).filter(|_| !confirm || self.agent_handle().complete);
-        let mut lost = None;
+        let cached_file = || {
+            let file = self.cached_file(offset, end)?;
+            let needs_confirmation = confirm && !self.agent_handle().complete;
+            if needs_confirmation { None } else { Some(file) }
+        };
+        let mut lost_handle = None;
         loop {
             if let Some(file) = cached_file() {
                 return Ok(Some(file));
             }
-            let handle = self.handle(lost).await?;
+            let handle = self.handle(lost_handle).await?;
             let Some(file) = handle.file else { return Ok(None) };
             // The file may be complete after reopening.
             if let Some(file) = cached_file() {
                 return Ok(Some(file));
             }
-            let number = handle.number;
+            let handle_number = handle.number;
             let length = end - offset;
-            let fill = |request| FromMount::Fill { request, handle: number, offset, length };
+            let fill = |request| FromMount::Fill { request, handle: handle_number, offset, length };
             match self.client.ask(&handle.link, fill).await? {
                 Some(Answer::Filled { complete }) => {
-                    let mut current = self.agent_handle();
-                    if (current.link, current.handle) == (handle.link.number, number) {
-                        current.mark_present(offset, end);
-                        current.complete |= complete;
+                    let mut current_handle = self.agent_handle();
+                    if (current_handle.link, current_handle.handle) == (handle.link.number, handle_number) {
+                        current_handle.mark_present(offset, end);
+                        current_handle.complete |= complete;
                     }
                     return Ok(Some(file));
                 }
                 // After a lost handle or a broken connection (`None`), the next round reopens the file.
-                Some(Answer::Lost) => lost = Some(HandleId { link: handle.link.number, handle: number }),
+                Some(Answer::Lost) => lost_handle = Some(HandleId { link: handle.link.number, handle: handle_number }),
                 Some(_) => return Err(io::ErrorKind::InvalidData.into()),
                 None => {}
             }
@@ -406,19 +410,19 @@ impl Remote {
     /// Reads a range through the agent, for a file that is not being cached. Returns `None` if reopening has produced a
     /// cache file, from which the caller must then read.
     async fn read_uncached(&self, offset: u64, length: u32) -> io::Result<Option<Bytes>> {
-        let mut lost = None;
+        let mut lost_handle = None;
         loop {
-            let handle = self.handle(lost).await?;
+            let handle = self.handle(lost_handle).await?;
             if handle.file.is_some() {
                 return Ok(None);
             }
-            let number = handle.number;
-            let read = |request| FromMount::Read { request, handle: number, offset, length };
-            match self.client.ask(&handle.link, read).await? {
+            let handle_number = handle.number;
+            let read_request = |request| FromMount::Read { request, handle: handle_number, offset, length };
+            match self.client.ask(&handle.link, read_request).await? {
                 Some(Answer::Contents { length, file: Some(file) }) => {
                     return Ok(Some(read_file(&File::from(file), 0, length)?.into()));
                 }
-                Some(Answer::Lost) => lost = Some(HandleId { link: handle.link.number, handle: number }),
+                Some(Answer::Lost) => lost_handle = Some(HandleId { link: handle.link.number, handle: handle_number }),
                 Some(_) => return Err(io::ErrorKind::InvalidData.into()),
                 None => {}
             }

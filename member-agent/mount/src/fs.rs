@@ -173,12 +173,11 @@ impl Shared {
         let backing = {
             let mut all_opens = self.opens();
             let opens = all_opens.inode(inode);
-            let backing = match &opened.contents {
-                // A registered backing file is complete, even if the cache has since evicted it.
-                _ if opens.backing.is_some() => opens.backing.clone(),
+            // A registered backing file is complete, even if the cache has since evicted it.
+            let backing = opens.backing.clone().or_else(|| match &opened.contents {
                 Contents::Complete(file) if opens.daemon == 0 => self.register(inode, file),
                 _ => None,
-            };
+            });
             if backing.is_some() {
                 opens.passthrough += 1;
                 opens.backing.clone_from(&backing);
@@ -215,8 +214,8 @@ impl Shared {
             self.opens().close(inode, passthrough, Instant::now());
             return reply.error(errno(&error));
         }
-        let open = Arc::new(OpenHandle { inode, passthrough, opened: OnceCell::new_with(Some(opened)) });
-        self.handles.write().ignore_poison().insert(handle, open);
+        let open_handle = Arc::new(OpenHandle { inode, passthrough, opened: OnceCell::new_with(Some(opened)) });
+        self.handles.write().ignore_poison().insert(handle, open_handle);
         match backing {
             Some(backing) => raw::with_registered(reply, backing.number, |reply, name| {
                 reply.opened_passthrough(FileHandle(handle), FopenFlags::empty(), name);
@@ -262,7 +261,7 @@ impl DatasetFs {
         kernel: Kernel,
     ) -> Self {
         // If the limit is unreadable, assume the lowest common default.
-        let descriptors = getrlimit(Resource::RLIMIT_NOFILE).map_or(1024, |(soft, _)| soft);
+        let descriptor_limit = getrlimit(Resource::RLIMIT_NOFILE).map_or(1024, |(soft, _)| soft);
         let provider = files.clone();
         let requests = Requests::start(&runtime, move || !provider.is_connected());
         let shared = Shared {
@@ -270,7 +269,7 @@ impl DatasetFs {
             small: Arc::new(SmallFiles::new(files.clone())),
             files,
             passthrough: Mutex::default(),
-            opens: Mutex::new(Opens::new(descriptors)),
+            opens: Mutex::new(Opens::new(descriptor_limit)),
             direct_opens: Mutex::default(),
             handles: RwLock::new(kernel.found.files.iter().map(|(handle, open)| (*handle, inherited(open))).collect()),
             // The pid prefix avoids reusing a previous process's handles.
@@ -431,12 +430,12 @@ async fn read_partial(
     shared: &Shared,
     inode: u64,
 ) {
-    let read = contents.read_at(offset, length).await;
-    if read.is_err() {
+    let read_result = contents.read_at(offset, length).await;
+    if read_result.is_err() {
         shared.distrusted().insert(inode);
     }
     let Some(reply) = reply.take() else { return };
-    match read.inspect(|data| shared.usage.add(0, data.len() as u64)) {
+    match read_result.inspect(|data| shared.usage.add(0, data.len() as u64)) {
         Ok(data) => reply.data(&data),
         Err(error) => {
             tracing::warn!(%error, offset, length, "read failed");
@@ -452,7 +451,7 @@ fn errno(error: &io::Error) -> Errno {
 
 impl Filesystem for DatasetFs {
     fn init(&mut self, _req: &Request, config: &mut KernelConfig) -> io::Result<()> {
-        let wanted = InitFlags::FUSE_ASYNC_READ
+        let wanted_features = InitFlags::FUSE_ASYNC_READ
             | InitFlags::FUSE_DO_READDIRPLUS
             | InitFlags::FUSE_READDIRPLUS_AUTO
             | InitFlags::FUSE_PARALLEL_DIROPS
@@ -460,7 +459,7 @@ impl Filesystem for DatasetFs {
             | InitFlags::FUSE_CACHE_SYMLINKS
             | InitFlags::FUSE_EXPLICIT_INVAL_DATA;
         // Skip features that this kernel lacks.
-        let _ = config.add_capabilities(wanted & config.capabilities());
+        let _ = config.add_capabilities(wanted_features & config.capabilities());
         let _ = config.set_max_background(MAX_BACKGROUND);
         let _ = config.set_max_write(MAX_READ_BYTES);
         let _ = config.set_max_readahead(MAX_READ_BYTES);
@@ -504,14 +503,14 @@ impl Filesystem for DatasetFs {
         let request = req.unique().0;
         self.shared.release_resent_open(request);
         let (inode, size) = match self.to_open(ino) {
-            Ok(found) => found,
+            Ok(inode_and_size) => inode_and_size,
             Err(error) => return reply.error(error),
         };
         // Try the two fast paths. Each returns the reply if it has not answered.
         let Some(reply) = self.shared.try_reuse_backing(request, ino.0, size, reply) else { return };
         let is_small = size <= SMALL_BYTES;
-        let unanswered = if is_small { self.open_directly(request, ino.0, &inode, size, reply) } else { Some(reply) };
-        let Some(reply) = unanswered else { return };
+        let unused_reply = if is_small { self.open_directly(request, ino.0, &inode, size, reply) } else { Some(reply) };
+        let Some(reply) = unused_reply else { return };
         // Otherwise ask the agent in the background. If a small file is cached, also learn where its siblings are.
         let shared = self.shared.clone();
         let reply = self.requests.track(req, &[], reply);
@@ -605,15 +604,16 @@ impl Filesystem for DatasetFs {
     }
 
     fn readdirplus(&self, _req: &Request, ino: INodeNo, _fh: FileHandle, offset: u64, mut reply: ReplyDirectoryPlus) {
-        let current = self.shared.versions.current().map(|(version, _)| version);
-        let listed = self.list(ino, offset, true, |child, after, name, attributes| {
+        let current_version = self.shared.versions.current().map(|(version, _)| version);
+        let counts_as_lookup = true;
+        let result = self.list(ino, offset, counts_as_lookup, |child, next_offset, name, attributes| {
             // If the version has changed since this listing began, the kernel must not cache the entries: later lookups
             // in the directory must find those of the current version.
-            let is_outdated = follows(ino) && Some(version_of(after)) != current;
+            let is_outdated = follows(ino) && Some(version_of(next_offset)) != current_version;
             let ttl = if is_outdated { Duration::ZERO } else { TTL };
-            reply.add(INodeNo(child), after, name, &ttl, attributes, Generation(0))
+            reply.add(INodeNo(child), next_offset, name, &ttl, attributes, Generation(0))
         });
-        match listed {
+        match result {
             Ok(()) => reply.ok(),
             Err(error) => reply.error(error),
         }

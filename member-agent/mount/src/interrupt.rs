@@ -132,12 +132,13 @@ impl Requests {
                 request.thread != 0 && request.interrupt.is_some() && request.since.elapsed() >= CHECK_INTERVAL;
             is_slow.then_some((*number, request.thread, request.repeatable))
         };
-        let slow: Vec<(u64, u32, bool)> = self.in_flight().iter().filter_map(if_slow).collect();
+        let slow_requests: Vec<(u64, u32, bool)> = self.in_flight().iter().filter_map(if_slow).collect();
         // A thread may have several requests, so remember each decision instead of reading `/proc` again.
-        let mut decided = HashMap::new();
-        for (number, thread, repeatable) in slow {
+        let mut decisions = HashMap::new();
+        for (number, thread, repeatable) in slow_requests {
             let decide = || should_interrupt(thread, repeatable, agent_is_down);
-            if !*decided.entry((thread, repeatable)).or_insert_with(decide) {
+            let must_interrupt = *decisions.entry((thread, repeatable)).or_insert_with(decide);
+            if !must_interrupt {
                 continue;
             }
             let interrupt = self.in_flight().get_mut(&number).and_then(|request| request.interrupt.take());
@@ -205,18 +206,19 @@ fn take<R>(reply: &Mutex<Option<R>>) -> Option<R> {
 /// Decides from the thread's files in `/proc` whether its request should fail with `EINTR`. A killed thread's request
 /// always does; other signals end only `repeatable` requests.
 fn should_interrupt(thread: u32, repeatable: bool, agent_is_down: bool) -> bool {
-    let read = |file: &str| {
+    let read_proc_file = |file: &str| {
         let bytes = std::fs::read(format!("/proc/{thread}/task/{thread}/{file}")).unwrap_or_default();
         String::from_utf8_lossy(&bytes).into_owned()
     };
-    let status = read("status");
+    let status = read_proc_file("status");
     if status.is_empty() {
         // The thread may have exited, leaving a readahead request that keeps pages locked. While the agent is down,
         // fail that request; the next reader of those pages then sends its own.
         let has_exited = |thread| kill(Pid::from_raw(thread), None::<Signal>) == Err(nix::errno::Errno::ESRCH);
         return agent_is_down && i32::try_from(thread).is_ok_and(has_exited);
     }
-    shows_kill(&status, || read("stat")) || (repeatable && shows_interrupt(&status, agent_is_down, || read("syscall")))
+    shows_kill(&status, || read_proc_file("stat"))
+        || (repeatable && shows_interrupt(&status, agent_is_down, || read_proc_file("syscall")))
 }
 
 /// Parses the named signal mask from a thread's `status` file in `/proc`.

@@ -171,9 +171,11 @@ pub fn run(socket: PathBuf, mount: String) -> BoxFuture<'static, Result<(), Proc
     async move {
         let data_dir = socket.parent().unwrap_or(Path::new("."));
         // Lock the mount before connecting, so that two processes never serve it.
-        let claimed = MountLock::take(data_dir, &mount).await;
-        let claim = claimed.map_err(|source| ProcessError::MountLock { mount: mount.clone(), source })?;
-        let connected = connect(&socket, &mount, false, &[]).await;
+        let lock_result = MountLock::take(data_dir, &mount).await;
+        let mount_lock = lock_result.map_err(|source| ProcessError::MountLock { mount: mount.clone(), source })?;
+        let is_serving = false;
+        let known_versions = &[];
+        let connected = connect(&socket, &mount, is_serving, known_versions).await;
         let connection =
             connected.map_err(|source| ProcessError::Agent { socket: socket.display().to_string(), source })?;
         let welcome = wire::receive(&connection).await.ok().flatten().ok_or(ProcessError::NoWelcome)?;
@@ -211,7 +213,7 @@ pub fn run(socket: PathBuf, mount: String) -> BoxFuture<'static, Result<(), Proc
             Some(_) => Access::Write,
         };
         // Start the FUSE session: writable if the agent announced write targets, and read-only otherwise.
-        let at = MountParams { directory: directory.clone(), source, access, has_placeholder };
+        let params = MountParams { directory: directory.clone(), source, access, has_placeholder };
         let has_inherited_names = file.is_some();
         let inherited = file.map(|file| InheritedDevice { file, init });
         let started = if let Some((staging, count)) = targets {
@@ -222,9 +224,9 @@ pub fn run(socket: PathBuf, mount: String) -> BoxFuture<'static, Result<(), Proc
                     return Err(error);
                 }
             };
-            begin_writable(at, inherited, targets, opener).await
+            begin_writable(params, inherited, targets, opener).await
         } else {
-            begin_read_only(at, inherited, table, versions.clone(), client.clone(), volume).await
+            begin_read_only(params, inherited, table, versions.clone(), client.clone(), volume).await
         };
         let (RunningSession { device, notifier, end, serving }, served) = match started {
             Ok(started) => started,
@@ -237,13 +239,13 @@ pub fn run(socket: PathBuf, mount: String) -> BoxFuture<'static, Result<(), Proc
             probe.notify_by(notifier.clone());
         }
         // The mount's device number later tells this mount from others at the same directory.
-        let listed = device::mounted_at(&directory).ok().flatten().filter(|line| line.fs_type == device::FS_TYPE);
+        let mount_entry = device::mounted_at(&directory).ok().flatten().filter(|line| line.fs_type == device::FS_TYPE);
         let spool = consumer.map(|consumer| Arc::new(Spool::new(data_dir, *consumer, served.usage().clone())));
         let process = Process {
             socket_path: socket,
             mount,
             directory: directory.clone(),
-            device_number: listed.map(|line| line.device),
+            device_number: mount_entry.map(|line| line.device),
             unmounted: false,
             is_assigned: true,
             spool,
@@ -259,10 +261,10 @@ pub fn run(socket: PathBuf, mount: String) -> BoxFuture<'static, Result<(), Proc
             served,
         };
         fluvial_runtime::spawn_blocking(move || device::raise_read_ahead(&directory));
-        let served = process.serve(connection, end, claim).await;
+        let outcome = process.serve(connection, end, mount_lock).await;
         // Does not block: the session has already ended.
         let _ = serving.join();
-        served
+        outcome
     }
     .boxed()
 }
@@ -434,18 +436,18 @@ impl Process {
     /// Serves the mount until its FUSE session ends, and reconnects whenever the connection to the agent breaks.
     async fn serve(
         mut self,
-        first: Arc<UnixSeqpacket>,
-        mut end: oneshot::Receiver<io::Result<()>>,
-        claim: MountLock,
+        first_connection: Arc<UnixSeqpacket>,
+        mut session_end: oneshot::Receiver<io::Result<()>>,
+        mount_lock: MountLock,
     ) -> Result<(), ProcessError> {
-        let mut connection = Some(first);
+        let mut connection = Some(first_connection);
         let mut disconnected_at = Instant::now();
         let mut tasks = JoinSet::new();
-        let written = Arc::new(Notify::new());
+        let writes = Arc::new(Notify::new());
         match self.served.clone() {
             Served::Versions(probe) => tasks.spawn(sweep(probe)),
             // Report a write at startup, in case the previous process had unreported writes.
-            Served::WriteTargets(_, write_notifier, _) => tasks.spawn(forward_writes(write_notifier, written.clone())),
+            Served::WriteTargets(_, write_notifier, _) => tasks.spawn(forward_writes(write_notifier, writes.clone())),
         };
         if let Some(spool) = &self.spool {
             tasks.spawn(spool_usage(self.served.clone(), spool.clone()));
@@ -456,10 +458,10 @@ impl Process {
                 self.client.connected(socket.clone());
                 let confirm = confirm_holds(self.served.clone(), &socket);
                 tokio::select! {
-                    ended = &mut end => return self.finish(Some(&socket), ended).await,
+                    session_result = &mut session_end => return self.finish(Some(&socket), session_result).await,
                     () = self.listen(&socket) => {}
                     () = confirm => {}
-                    () = report_writes(&written, &socket) => {}
+                    () = report_writes(&writes, &socket) => {}
                 }
                 self.client.disconnected();
                 disconnected_at = Instant::now();
@@ -468,13 +470,14 @@ impl Process {
             // lock for a successor. For pods and jobs, whose bind mounts still need this process, keep reconnecting
             // unless the mount is no longer assigned.
             if self.unmounted && (self.has_placeholder || !self.is_assigned) {
-                drop(claim);
+                drop(mount_lock);
                 self.client.abandon();
-                return self.finish(None, end.await).await;
+                return self.finish(None, session_end.await).await;
             }
-            let reconnect = connect(&self.socket_path, &self.mount, true, &self.numbered);
+            let is_serving = true;
+            let reconnect = connect(&self.socket_path, &self.mount, is_serving, &self.numbered);
             tokio::select! {
-                ended = &mut end => return self.finish(None, ended).await,
+                session_result = &mut session_end => return self.finish(None, session_result).await,
                 connected = reconnect => connection = connected.ok(),
             }
             // After a reconnect, the mount counts as unassigned until the agent sends its welcome message.

@@ -95,18 +95,18 @@ pub(crate) struct CachedInode {
 pub(crate) fn cached_inode(path: &Path) -> io::Result<CachedInode> {
     let path = CString::new(path.as_os_str().as_bytes())?;
     let flags = libc::AT_STATX_DONT_SYNC | libc::AT_SYMLINK_NOFOLLOW;
-    let wanted = libc::STATX_INO | libc::STATX_TYPE;
-    // SAFETY: the struct consists of integers, so zeros are valid. The call reads `path` and writes `found`, which
+    let wanted_fields = libc::STATX_INO | libc::STATX_TYPE;
+    // SAFETY: the struct consists of integers, so zeros are valid. The call reads `path` and writes `status`, which
     // outlive it.
-    let found = unsafe {
-        let mut found: libc::statx = std::mem::zeroed();
-        Errno::result(libc::statx(libc::AT_FDCWD, path.as_ptr(), flags, wanted, &raw mut found))?;
-        found
+    let status = unsafe {
+        let mut status: libc::statx = std::mem::zeroed();
+        Errno::result(libc::statx(libc::AT_FDCWD, path.as_ptr(), flags, wanted_fields, &raw mut status))?;
+        status
     };
     Ok(CachedInode {
-        device: format!("{}:{}", found.stx_dev_major, found.stx_dev_minor),
-        number: found.stx_ino,
-        is_directory: u32::from(found.stx_mode) & libc::S_IFMT == libc::S_IFDIR,
+        device: format!("{}:{}", status.stx_dev_major, status.stx_dev_minor),
+        number: status.stx_ino,
+        is_directory: u32::from(status.stx_mode) & libc::S_IFMT == libc::S_IFDIR,
     })
 }
 
@@ -134,13 +134,13 @@ pub fn limit_malloc_arenas() {
 /// # Errors
 /// If it cannot be started, or cannot mount.
 pub fn fork_init() -> io::Result<(Pid, UnixStream)> {
-    let (mut ours, theirs) = UnixStream::pair()?;
+    let (mut parent_socket, child_socket) = UnixStream::pair()?;
     // SAFETY: the child only makes system calls, on constants, its own stack and open descriptors, and never returns.
     let child = unsafe {
         match fork()? {
             ForkResult::Parent { child } => child,
             ForkResult::Child => {
-                libc::close(ours.as_raw_fd());
+                libc::close(parent_socket.as_raw_fd());
                 // Ignoring SIGCHLD makes the kernel reap orphans.
                 libc::signal(libc::SIGCHLD, libc::SIG_IGN);
                 let proc = c"proc".as_ptr();
@@ -149,17 +149,17 @@ pub fn fork_init() -> io::Result<(Pid, UnixStream)> {
                     && libc::mount(proc, c"/proc".as_ptr(), proc, flags, std::ptr::null()) == 0;
                 // Send the result to the parent, and wait until it closes the socket.
                 let errno = if is_ready { 0 } else { Errno::last_raw() };
-                let _ = nix::unistd::write(&theirs, &errno.to_ne_bytes());
-                while nix::unistd::read(&theirs, &mut [0]) == Err(Errno::EINTR) {}
+                let _ = nix::unistd::write(&child_socket, &errno.to_ne_bytes());
+                while nix::unistd::read(&child_socket, &mut [0]) == Err(Errno::EINTR) {}
                 libc::_exit(0)
             }
         }
     };
-    drop(theirs);
+    drop(child_socket);
     let mut errno = [0; 4];
-    ours.read_exact(&mut errno)?;
+    parent_socket.read_exact(&mut errno)?;
     match i32::from_ne_bytes(errno) {
-        0 => Ok((child, ours)),
+        0 => Ok((child, parent_socket)),
         errno => Err(io::Error::from_raw_os_error(errno)),
     }
 }

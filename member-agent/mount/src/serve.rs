@@ -209,11 +209,11 @@ impl Slot {
     fn show_version(&self, shown: ShownVersion) {
         self.versions.send_if_modified(|versions| {
             let last = versions.last().copied();
-            let new = last.is_none_or(|last| last.shown != shown);
-            if new {
+            let is_new = last.is_none_or(|last| last.shown != shown);
+            if is_new {
                 versions.push(NumberedVersion { number: last.map_or(1, |last| last.number + 1), shown });
             }
-            new
+            is_new
         });
     }
 
@@ -348,22 +348,22 @@ pub fn serve(
 
 impl Connection {
     /// Sends the welcome, then forwards changes to the mount process and serves its messages, until it disconnects.
-    async fn run(self: Arc<Self>, pid: u32, serving: bool, known: Vec<NumberedVersion>) -> io::Result<()> {
+    async fn run(self: Arc<Self>, pid: u32, serving: bool, process_versions: Vec<NumberedVersion>) -> io::Result<()> {
         let slot = self.slot.clone();
         // A reconnecting process may know versions that this restarted agent does not. Preserve their numbers.
-        slot.versions.send_if_modified(|versions| merge_versions(versions, &known));
+        slot.versions.send_if_modified(|versions| merge_versions(versions, &process_versions));
         slot.state.send_modify(|state| {
             state.process = Some(pid);
             state.serving = serving;
             state.ended = None;
         });
         let mut versions = slot.versions.subscribe();
-        let mut unwanted = slot.unwanted.subscribe();
+        let mut should_unmount = slot.unwanted.subscribe();
         let mut targets = slot.targets.subscribe();
-        let first = wire::newest(&versions.borrow_and_update());
+        let first_versions = wire::newest(&versions.borrow_and_update());
         let first_targets = targets.borrow_and_update().clone();
-        self.write_block_files(&first).await;
-        self.welcome(serving, first, &first_targets).await?;
+        self.write_block_files(&first_versions).await;
+        self.welcome(serving, first_versions, &first_targets).await?;
         let mut requests = JoinSet::new();
         let mut unmount_sent = false;
         loop {
@@ -372,18 +372,18 @@ impl Connection {
                 () = slot.expire_failure() => {}
                 changed = versions.changed() => {
                     slot.forget_failure_if(|_, _| true);
-                    let current = versions.borrow_and_update().last().copied();
-                    if let (Ok(()), Some(version)) = (changed, current) {
+                    let current_version = versions.borrow_and_update().last().copied();
+                    if let (Ok(()), Some(version)) = (changed, current_version) {
                         self.write_block_files(&[version]).await;
                         self.send(&FromAgent::Version(version)).await?;
                     }
                 }
                 Ok(()) = targets.changed() => {
-                    let current = targets.borrow_and_update().clone();
-                    self.send(&FromAgent::WriteTargets(current.len())).await?;
-                    self.send_write_targets(&current).await?;
+                    let new_targets = targets.borrow_and_update().clone();
+                    self.send(&FromAgent::WriteTargets(new_targets.len())).await?;
+                    self.send_write_targets(&new_targets).await?;
                 }
-                () = async { drop(unwanted.wait_for(|unwanted| *unwanted).await) }, if !unmount_sent => {
+                () = async { drop(should_unmount.wait_for(|is_set| *is_set).await) }, if !unmount_sent => {
                     unmount_sent = true;
                     self.send(&FromAgent::Unmount).await?;
                 }
@@ -489,7 +489,7 @@ impl Connection {
     /// Serves one request for file contents. A failure is sent to the process, and recorded in the mount's status.
     async fn request(&self, message: FromMount) {
         let Ok(_permit) = self.permits.acquire().await else { return };
-        let (request, answered) = match message {
+        let (request, outcome) = match message {
             FromMount::Open { request, root, path } => (request, self.open(request, root, &path).await),
             FromMount::OpenObject { request, path, size, tag } => {
                 match self.engine.open_object(&self.slot.uid, &path, size, &tag).await {
@@ -517,7 +517,7 @@ impl Connection {
             }
             _ => return,
         };
-        if let Err(error) = answered {
+        if let Err(error) = outcome {
             let message = chain(&error);
             if error.is_unreadable_source() && self.slot.state.borrow().unreadable.is_empty() {
                 self.slot.state.send_modify(|state| state.unreadable.clone_from(&message));
@@ -574,23 +574,23 @@ impl Connection {
         F: Future<Output = Result<T, EngineError>>,
     {
         let deadline = Instant::now() + SOURCE_TIMEOUT;
-        let mut unwanted = self.slot.unwanted.subscribe();
+        let mut should_unmount = self.slot.unwanted.subscribe();
         loop {
-            if *unwanted.borrow_and_update() {
+            if *should_unmount.borrow_and_update() {
                 return open().await;
             }
-            let opened = tokio::select! {
-                opened = self.retry(&mut open) => opened,
-                _ = unwanted.changed() => continue,
+            let open_result = tokio::select! {
+                open_result = self.retry(&mut open) => open_result,
+                _ = should_unmount.changed() => continue,
             };
             let is_current = self.slot.versions.borrow().last().is_some_and(|version| version.shown.root == root);
-            match opened {
+            match open_result {
                 Err(EngineError::NotPrepared { .. } | EngineError::Superseded { .. })
                     if is_current && Instant::now() < deadline =>
                 {
                     tokio::time::sleep(INITIAL_RETRY_DELAY).await;
                 }
-                opened => return opened,
+                open_result => return open_result,
             }
         }
     }
@@ -647,10 +647,10 @@ impl Connection {
         let Some(Contents::Uncached(reader)) = &open.contents else { return Err(local("read", nix::libc::EINVAL)) };
         let length = u64::from(length.min(MAX_READ_BYTES));
         let data = self.retry(|| reader.read(offset, length)).await?;
-        let io = |source| EngineError::Io { op: "pass on", file: "contents".to_owned(), source };
-        let memory = memfd_create("contents", MFdFlags::MFD_CLOEXEC).map_err(|error| io(error.into()))?;
+        let io_error = |source| EngineError::Io { op: "pass on", file: "contents".to_owned(), source };
+        let memory = memfd_create("contents", MFdFlags::MFD_CLOEXEC).map_err(|error| io_error(error.into()))?;
         let mut file = File::from(memory);
-        file.write_all(&data).map_err(io)?;
+        file.write_all(&data).map_err(io_error)?;
         let length = u32::try_from(data.len()).unwrap_or(MAX_READ_BYTES);
         self.answer(FromAgent::Contents { request, length }, Some(&file)).await;
         Ok(())

@@ -66,9 +66,9 @@ impl SmallFiles {
     /// those that are missing.
     pub(crate) fn look_ahead(self: &Arc<Self>, inode: &Inode, runtime: &Handle) {
         let mut siblings = self.siblings.locked();
-        let Some(from) = siblings.step(inode.version, inode.place.parent, inode.preorder) else { return };
-        let (files, to) = batch(inode, from);
-        siblings.mark_requested(to);
+        let Some(start_preorder) = siblings.step(inode.version, inode.place.parent, inode.preorder) else { return };
+        let (files, end_preorder) = batch(inode, start_preorder);
+        siblings.mark_requested(end_preorder);
         drop(siblings);
         if files.is_empty() {
             return;
@@ -83,9 +83,10 @@ impl SmallFiles {
             } else {
                 this.ask(&inode, files.clone()).await;
             }
-            let missing = files.into_iter().filter(|(at, _)| this.locations().get(inode.version, *at).is_none());
-            let missing: Vec<_> = missing.map(|(_, path)| path).collect();
-            for paths in missing.chunks(BATCH / 4) {
+            let unlocated_files =
+                files.into_iter().filter(|(preorder, _)| this.locations().get(inode.version, *preorder).is_none());
+            let missing_paths: Vec<_> = unlocated_files.map(|(_, path)| path).collect();
+            for paths in missing_paths.chunks(BATCH / 4) {
                 this.files.prefetch_files(inode.tree.root, paths.to_vec()).await;
             }
         });
@@ -105,11 +106,12 @@ impl SmallFiles {
             return;
         }
         let (indexes, paths): (Vec<_>, Vec<_>) = files.into_iter().unzip();
-        let mut found = self.files.locate(inode.tree.root, paths, false).await.into_iter();
+        let marks_opened = false;
+        let mut answers = self.files.locate(inode.tree.root, paths, marks_opened).await.into_iter();
         let mut locations = self.locations();
         let now = self.started.elapsed();
         for preorder in indexes {
-            locations.set(inode.version, preorder, found.next().flatten(), now);
+            locations.set(inode.version, preorder, answers.next().flatten(), now);
         }
     }
 
@@ -126,26 +128,26 @@ impl SmallFiles {
     }
 }
 
-/// Scans up to [`BATCH`] entries of `inode`'s directory, starting at the pre-order index `from`. Returns the small
-/// files among them, and the index after the last scanned entry.
-fn batch(inode: &Inode, from: u64) -> (Batch, u64) {
+/// Scans up to [`BATCH`] entries of `inode`'s directory, starting at the pre-order index `start_preorder`. Returns the
+/// small files among them, and the index after the last scanned entry.
+fn batch(inode: &Inode, start_preorder: u64) -> (Batch, u64) {
     let mut files = Vec::new();
-    let mut visited = 0;
-    let mut end = from;
+    let mut scanned_count = 0;
+    let mut end_preorder = start_preorder;
     // Errors are ignored here; they are reported when a file is opened.
     if let Ok(Some(directory)) = inode.tree.entry_at(inode.place.parent)
         && let Item::Directory { block, .. } = directory.item
     {
-        let _ = inode.tree.entries(&block, inode.place.parent, from, &mut |preorder, entry| {
-            visited += 1;
-            end = preorder + weight(&entry.item);
+        let _ = inode.tree.entries(&block, inode.place.parent, start_preorder, &mut |preorder, entry| {
+            scanned_count += 1;
+            end_preorder = preorder + weight(&entry.item);
             if let (Item::File(file), Ok(path)) = (&entry.item, directory.path.join(&entry.name))
                 && file.size <= SMALL_BYTES
             {
                 files.push((preorder, path));
             }
-            if visited < BATCH { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+            if scanned_count < BATCH { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         });
     }
-    (files, end)
+    (files, end_preorder)
 }

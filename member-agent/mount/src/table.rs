@@ -94,32 +94,32 @@ impl Table {
         let mut bytes = vec![0; usize::try_from(file.metadata()?.len()).unwrap_or(usize::MAX)];
         file.read_exact_at(&mut bytes, 0)?;
         let mut records = bytes.chunks_exact(RECORD_BYTES).map(numbers);
-        let Some([MAGIC, last, ..]) = records.next() else {
+        let Some([MAGIC, last_backing_id, ..]) = records.next() else {
             return Err(io::Error::new(io::ErrorKind::InvalidData, "the open file table belongs to another version"));
         };
         let mut table = Self::of(file);
-        let mut found = Found::default();
+        let mut inherited = Found::default();
         for [kind, inode, number, request] in records {
-            let at = table.records;
+            let record_index = table.records;
             table.records += 1;
             match (kind, u32::try_from(number)) {
                 (DAEMON | PASSTHROUGH, _) => {
                     let passthrough = kind == PASSTHROUGH;
-                    table.files.insert(number, at);
-                    found.files.insert(number, OpenFile { inode, passthrough, request });
+                    table.files.insert(number, record_index);
+                    inherited.files.insert(number, OpenFile { inode, passthrough, request });
                 }
                 (REGISTERED, Ok(number)) => {
-                    table.registered.insert(number, at);
-                    found.registered.insert(number, inode);
+                    table.registered.insert(number, record_index);
+                    inherited.registered.insert(number, inode);
                 }
-                _ => table.free.push(at),
+                _ => table.free.push(record_index),
             }
         }
         // The previous process may have died after it registered the next backing id, but before it recorded that id.
-        // In a new table `last` is 0, and backing ids start at 1.
-        let next = u32::try_from(last).ok().and_then(|last| last.checked_add(1));
-        found.unrecorded = next.filter(|next| !found.registered.contains_key(next));
-        Ok((table, found))
+        // In a new table `last_backing_id` is 0, and backing ids start at 1.
+        let next_backing_id = u32::try_from(last_backing_id).ok().and_then(|id| id.checked_add(1));
+        inherited.unrecorded = next_backing_id.filter(|id| !inherited.registered.contains_key(id));
+        Ok((table, inherited))
     }
 
     /// A table over `file` that so far knows only the header record.

@@ -183,21 +183,21 @@ impl Tree {
     /// Looks up an entry by pre-order index.
     pub fn entry_at(&self, preorder: u64) -> Result<Option<Arc<IndexedEntry>>, ReadError> {
         let key = (self.root, self.top_mode, preorder);
-        if let Some(place) = self.nodes.entries.get(&key) {
-            return Ok(Some(place));
+        if let Some(shared_entry) = self.nodes.entries.get(&key) {
+            return Ok(Some(shared_entry));
         }
-        let mut found = preorder::by_preorder(self.root, preorder, &|hash| self.nodes.get(hash))?;
+        let mut entry = preorder::by_preorder(self.root, preorder, &|hash| self.nodes.get(hash))?;
         // The mode of the top directory is not in the manifest's blocks, but is given with the version.
         if let (0, Some(top_mode), Some(IndexedEntry { item: Item::Directory { mode, .. }, .. })) =
-            (preorder, self.top_mode, &mut found)
+            (preorder, self.top_mode, &mut entry)
         {
             *mode = top_mode;
         }
-        let found = found.map(Arc::new);
-        if let Some(place) = &found {
-            self.nodes.entries.insert(key, place.clone());
+        let entry = entry.map(Arc::new);
+        if let Some(shared_entry) = &entry {
+            self.nodes.entries.insert(key, shared_entry.clone());
         }
-        Ok(found)
+        Ok(entry)
     }
 
     /// Looks up a directory entry and its pre-order index by name.

@@ -312,9 +312,9 @@ pub async fn send<T: Serialize>(
 /// If the socket fails or the message is malformed.
 pub async fn receive<T: DeserializeOwned>(socket: &UnixSeqpacket) -> io::Result<Option<Received<T>>> {
     let mut bytes = vec![0; MAX_BYTES];
-    let mut buffer = [0; ANCILLARY_BYTES];
+    let mut ancillary_buffer = [0; ANCILLARY_BYTES];
     let (info, ancillary): (_, AncillaryMessageReader<'_>) =
-        socket.recv_vectored_with_ancillary(&mut [IoSliceMut::new(&mut bytes)], &mut buffer).await?;
+        socket.recv_vectored_with_ancillary(&mut [IoSliceMut::new(&mut bytes)], &mut ancillary_buffer).await?;
     let length = info.bytes_read();
     let mut file = None;
     for message in ancillary.into_messages() {

@@ -54,7 +54,7 @@ impl DatasetFs {
         };
         let owner = tree.owner.unwrap_or(self.owner);
         // The group may read everything, and may also enter directories and run files that the owner may run.
-        let for_group = match self.fs_group {
+        let group_bits = match self.fs_group {
             None => 0,
             Some(_) if kind == FileType::Directory || perm & 0o100 != 0 => 0o050,
             Some(_) => 0o040,
@@ -70,7 +70,7 @@ impl DatasetFs {
             ctime: time,
             crtime: time,
             kind,
-            perm: perm | for_group,
+            perm: perm | group_bits,
             nlink,
             uid: owner.uid,
             gid: self.fs_group.unwrap_or(owner.gid),
@@ -116,29 +116,33 @@ impl DatasetFs {
         let version = version_of(offset);
         let offset = preorder_of(offset);
         let (inode, block) = self.directory(ino, (version != 0).then_some(version))?;
-        let own = self.attributes(ino.0, &inode.tree, &inode.place.item);
+        let directory_attributes = self.attributes(ino.0, &inode.tree, &inode.place.item);
         // Offsets 0 and 1 stand for `.` and `..`, and the real entries start at offset 2.
-        if offset == 0 && add(ino.0, 1, OsStr::new("."), &own) {
+        if offset == 0 && add(ino.0, 1, OsStr::new("."), &directory_attributes) {
             return Ok(());
         }
         if offset <= 1 {
-            let parent = match inode.place.path.parent() {
-                _ if inode.place.parent == 0 => ROOT,
-                Some(path) if follows(ino) => directories::number(&path),
-                _ => number(inode.version, inode.place.parent),
+            let parent = if inode.place.parent == 0 {
+                ROOT
+            } else {
+                match inode.place.path.parent() {
+                    Some(path) if follows(ino) => directories::number(&path),
+                    _ => number(inode.version, inode.place.parent),
+                }
             };
-            if add(parent, 2, OsStr::new(".."), &FileAttr { ino: INodeNo(parent), ..own }) {
+            if add(parent, 2, OsStr::new(".."), &FileAttr { ino: INodeNo(parent), ..directory_attributes }) {
                 return Ok(());
             }
         }
         // Convert the offset back to the pre-order index of the next entry to list.
-        let from = inode.preorder + offset.max(2) - 1;
-        let listed = inode.tree.entries(&block, inode.preorder, from, &mut |preorder, entry| {
+        let first_preorder = inode.preorder + offset.max(2) - 1;
+        let result = inode.tree.entries(&block, inode.preorder, first_preorder, &mut |preorder, entry| {
             // The next entry comes after this entry's whole subtree, whose size is its weight.
-            let after = number(inode.version, preorder + weight(&entry.item) - inode.preorder + 1);
+            let next_offset = number(inode.version, preorder + weight(&entry.item) - inode.preorder + 1);
             let (child, directory) = child_number(ino, &inode, preorder, &entry.name, &entry.item);
-            let full = add(child, after, OsStr::new(&entry.name), &self.attributes(child, &inode.tree, &entry.item));
-            if full {
+            let is_full =
+                add(child, next_offset, OsStr::new(&entry.name), &self.attributes(child, &inode.tree, &entry.item));
+            if is_full {
                 return ControlFlow::Break(());
             }
             if looks_up && let Some(path) = directory {
@@ -146,6 +150,6 @@ impl DatasetFs {
             }
             ControlFlow::Continue(())
         });
-        listed.map_err(|error| unreadable(&error))
+        result.map_err(|error| unreadable(&error))
     }
 }

@@ -59,13 +59,14 @@ where
     let mut is_reported = false;
     let mut backoff = Backoff::new(INITIAL_RETRY_DELAY, MAX_RETRY_DELAY);
     loop {
-        let mut running = pin!(attempt());
+        let mut current_attempt = pin!(attempt());
         let outcome = loop {
-            if let Ok(outcome) = tokio::time::timeout(SILENCE_PATIENCE, &mut running).await {
+            if let Ok(outcome) = tokio::time::timeout(SILENCE_PATIENCE, &mut current_attempt).await {
                 break outcome;
             }
             // Report the silence only if nothing was reported yet: an earlier attempt's error is more informative.
-            if !std::mem::replace(&mut is_reported, true) {
+            if !is_reported {
+                is_reported = true;
                 on_wait(Some(format!("the source has not answered for {} s", SILENCE_PATIENCE.as_secs())));
             }
         };
@@ -84,7 +85,7 @@ where
                 on_wait(None);
                 return Ok(value);
             }
-            ended => return ended,
+            final_outcome => return final_outcome,
         }
     }
 }

@@ -86,7 +86,7 @@ impl Bucket {
                     failing_since = Some(Instant::now());
                 }
                 Err(error) if failing_since.is_some_and(|since| should_retry(&error, since.elapsed())) => {}
-                ended => return ended.map_err(|error| to_io_error(&error)),
+                outcome => return outcome.map_err(|error| to_io_error(&error)),
             }
             tokio::time::sleep(backoff.next_delay()).await;
         }

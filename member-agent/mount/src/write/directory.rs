@@ -249,7 +249,7 @@ impl WritableBackend for Directory {
 
     fn list(&self, path: &RelativePath) -> io::Result<Vec<Listed>> {
         let directory = self.open_at(path, OFlag::O_RDONLY | OFlag::O_DIRECTORY)?;
-        let mut listed = Vec::new();
+        let mut entries = Vec::new();
         for entry in std::fs::read_dir(proc_fd_path(&directory))? {
             let entry = entry?;
             let kind = entry.file_type().ok().and_then(|kind| {
@@ -267,10 +267,10 @@ impl WritableBackend for Directory {
             // reports them as errors.
             if let (Ok(name), Some(kind)) = (entry.file_name().into_string(), kind) {
                 let number = std::os::unix::fs::DirEntryExt::ino(&entry);
-                listed.push(Listed { name, kind, number });
+                entries.push(Listed { name, kind, number });
             }
         }
-        Ok(listed)
+        Ok(entries)
     }
 
     fn open(&self, path: &RelativePath, how: OpenMode) -> io::Result<Arc<dyn OpenFile>> {

@@ -169,14 +169,14 @@ impl WritableFs {
         let name = checked_name(name);
         let reply = self.requests.track(req, &[parent], reply);
         self.gated_call(Some(Effect::Changes), [parent], reply, move |shared, reply| {
-            let done = name.and_then(|name| {
+            let result = name.and_then(|name| {
                 shared.at_name((parent, &name), Lock::Exclusive, |path| {
                     shared.note_change(remove(&shared.targets(), path))?;
                     shared.nodes().removed(parent.0, &name);
                     Ok(())
                 })
             });
-            respond!(reply, done, |()| reply.ok());
+            respond!(reply, result, |()| reply.ok());
         });
     }
 
@@ -188,13 +188,13 @@ impl WritableFs {
 
 impl Filesystem for WritableFs {
     fn init(&mut self, _req: &Request, config: &mut KernelConfig) -> io::Result<()> {
-        let wanted = InitFlags::FUSE_ASYNC_READ
+        let wanted_features = InitFlags::FUSE_ASYNC_READ
             | InitFlags::FUSE_ATOMIC_O_TRUNC
             | InitFlags::FUSE_AUTO_INVAL_DATA
             | InitFlags::FUSE_PARALLEL_DIROPS
             | InitFlags::FUSE_MAX_PAGES;
         // Skip features that this kernel lacks.
-        let _ = config.add_capabilities(wanted & config.capabilities());
+        let _ = config.add_capabilities(wanted_features & config.capabilities());
         let _ = config.set_max_write(MAX_BYTES);
         let _ = config.set_max_readahead(MAX_BYTES);
         let _ = config.set_max_background(MAX_BACKGROUND);
@@ -252,8 +252,8 @@ impl Filesystem for WritableFs {
             Changes { mode, user, group, size, accessed: backend_time(accessed), modified: backend_time(modified) };
         let reply = self.requests.track(req, &[ino], reply);
         self.gated_call(Some(Effect::Changes), [ino], reply, move |shared, reply| {
-            let done = shared.note_change(shared.change(ino, fh, &changes));
-            respond!(reply, done, |attr: FileAttr| reply.attr(&Duration::ZERO, &attr));
+            let result = shared.note_change(shared.change(ino, fh, &changes));
+            respond!(reply, result, |attr: FileAttr| reply.attr(&Duration::ZERO, &attr));
         });
     }
 
@@ -283,10 +283,11 @@ impl Filesystem for WritableFs {
         let attrs = create_attrs(req, mode, umask);
         let reply = self.requests.track(req, &[parent], reply);
         self.gated_call(Some(Effect::Changes), [parent], reply, move |shared, reply| {
-            let how = OpenMode { write: true, exclusive: true, ..OpenMode::default() };
-            let make = |targets: &WriteTargets, path: &RelativePath| targets.create(path, attrs, how)?.flush();
-            let made = name.and_then(|name| shared.make((parent, &name), make));
-            respond_entry(shared, reply, made);
+            let exclusive_write = OpenMode { write: true, exclusive: true, ..OpenMode::default() };
+            let make =
+                |targets: &WriteTargets, path: &RelativePath| targets.create(path, attrs, exclusive_write)?.flush();
+            let result = name.and_then(|name| shared.make((parent, &name), make));
+            respond_entry(shared, reply, result);
         });
     }
 
@@ -343,9 +344,9 @@ impl Filesystem for WritableFs {
         let replace = flags.is_empty();
         let reply = self.requests.track(req, &[parent, newparent], reply);
         self.gated_call(Some(Effect::Changes), [parent, newparent], reply, move |shared, reply| {
-            let done = name
+            let result = name
                 .and_then(|name| shared.note_change(shared.rename((parent, &name), (newparent, &new_name?), replace)));
-            respond!(reply, done, |()| reply.ok());
+            respond!(reply, result, |()| reply.ok());
         });
     }
 
@@ -382,8 +383,8 @@ impl Filesystem for WritableFs {
         let thread = req.pid();
         let reply = self.requests.track(req, &[parent], reply);
         self.gated_call(Some(Effect::OpensForWriting), [parent], reply, move |shared, reply| {
-            let made = name.and_then(|name| shared.create(parent, &name, attrs, open_mode(OpenFlags(flags)), thread));
-            match (made, reply.take()) {
+            let result = name.and_then(|name| shared.create(parent, &name, attrs, open_mode(OpenFlags(flags)), thread));
+            match (result, reply.take()) {
                 (Ok((attr, Opened { handle, flags, backing: None })), Some(reply)) => {
                     reply.created(&Duration::ZERO, &attr, shared.generation, handle, flags);
                 }
@@ -415,9 +416,9 @@ impl Filesystem for WritableFs {
         let reply = self.requests.track(req, &[], reply);
         let permit = self.acquire_transfer_permit();
         self.call([ino], reply, move |shared, reply| {
-            let read = shared.file(ino, fh).and_then(|file| file.read(offset, size));
-            let read = read.inspect(|data| shared.usage.add(0, data.len() as u64));
-            respond!(reply, read, |data: Vec<u8>| reply.data(&data));
+            let result = shared.file(ino, fh).and_then(|file| file.read(offset, size));
+            let result = result.inspect(|data| shared.usage.add(0, data.len() as u64));
+            respond!(reply, result, |data: Vec<u8>| reply.data(&data));
             drop(permit);
         });
     }

@@ -298,22 +298,22 @@ impl Shared {
 
     /// Creates a handle for a file that was just opened as inode `number` by the calling `thread`. Decides whether the
     /// handle uses passthrough, and records it as a writer or counts it as a read.
-    fn add_handle(&self, number: u64, file: Arc<dyn OpenFile>, how: OpenMode, thread: u32) -> Done<Opened> {
+    fn add_handle(&self, number: u64, file: Arc<dyn OpenFile>, mode: OpenMode, thread: u32) -> Done<Opened> {
         let (identity, size) = file.attr().map_or((None, 0), |attr| (Some(attr.identity), attr.size));
-        let writes = how.write || how.truncate;
+        let is_writer = mode.write || mode.truncate;
         // Passthrough is offered only for large files that are opened for reading.
-        let large = if !writes && size > backing::MIN_BYTES { file.for_passthrough() } else { None };
-        let offered = large.and_then(|file| self.registrar.as_ref()?.register(file));
+        let large_file = if !is_writer && size > backing::MIN_BYTES { file.for_passthrough() } else { None };
+        let offered_backing = large_file.and_then(|file| self.registrar.as_ref()?.register(file));
         let handle = self.next_handle.fetch_add(1, Ordering::Relaxed);
         let backing = {
             let mut nodes = self.nodes();
-            let backing = nodes.backing(number, identity, offered.as_ref())?;
+            let backing = nodes.backing(number, identity, offered_backing.as_ref())?;
             nodes.opened(number, handle, file, identity);
             backing
         };
         // A writer is recorded as `Some`, and a truncation counts as its first write.
-        self.written().insert(handle, writes.then_some(how.truncate));
-        if writes {
+        self.written().insert(handle, is_writer.then_some(mode.truncate));
+        if is_writer {
             self.openers.add(handle, number, thread);
             self.gate.opened();
         } else {
@@ -322,8 +322,8 @@ impl Shared {
         }
         // A reader needs no flush on close. A writer must bypass passthrough, so that its writes reach this process.
         let mut flags = FopenFlags::empty();
-        flags.set(FopenFlags::FOPEN_NOFLUSH, !writes);
-        flags.set(FopenFlags::FOPEN_DIRECT_IO, writes && backing.is_some());
+        flags.set(FopenFlags::FOPEN_NOFLUSH, !is_writer);
+        flags.set(FopenFlags::FOPEN_DIRECT_IO, is_writer && backing.is_some());
         Ok(Opened { handle: FileHandle(handle), flags, backing })
     }
 
@@ -343,20 +343,23 @@ impl Shared {
 
     /// Opens an inode whose path is locked. An unlinked or replaced inode is reopened through one of its open files; if
     /// it has none, a reader gets the file that replaced it.
-    fn open_at(&self, ino: INodeNo, path: &RelativePath, how: OpenMode, thread: u32) -> Done<Opened> {
-        let (is_gone, open) = {
+    fn open_at(&self, ino: INodeNo, path: &RelativePath, mode: OpenMode, thread: u32) -> Done<Opened> {
+        let (is_gone, open_file) = {
             let nodes = self.nodes();
             nodes.check_attached(ino.0)?;
             (nodes.is_gone(ino.0), nodes.any_handle(ino.0))
         };
-        let file = match open {
-            _ if !is_gone => self.targets().open(path, how)?,
-            Some(file) => file.reopen(how)?,
-            None if how.write || how.truncate => return Err(errno(libc::ESTALE)),
-            None => {
-                self.as_replacement(ino, self.targets().stat(path))?;
-                self.targets().open(path, how)?
+        let file = if is_gone {
+            match open_file {
+                Some(file) => file.reopen(mode)?,
+                None if mode.write || mode.truncate => return Err(errno(libc::ESTALE)),
+                None => {
+                    self.as_replacement(ino, self.targets().stat(path))?;
+                    self.targets().open(path, mode)?
+                }
             }
+        } else {
+            self.targets().open(path, mode)?
         };
         if let Some(notifier) = self.notifier.get()
             && self.targets().is_engine()
@@ -365,7 +368,7 @@ impl Shared {
             // The negative offset keeps the cached pages.
             let _ = notifier.inval_inode(ino, -1, 0);
         }
-        self.add_handle(ino.0, file, how, thread)
+        self.add_handle(ino.0, file, mode, thread)
     }
 
     /// Creates and opens a file, and enters it in the inode table.

@@ -47,9 +47,9 @@ pub(super) fn check_move(backend: &dyn WritableBackend, from: &RelativePath, to:
     if to.depth() >= from.depth() {
         return Ok(());
     }
-    let mut waiting = vec![(from.clone(), to.clone(), backend.stat(from)?.kind)];
-    let mut searched = 0;
-    while let Some((from, to, kind)) = waiting.pop() {
+    let mut unchecked_entries = vec![(from.clone(), to.clone(), backend.stat(from)?.kind)];
+    let mut searched_count = 0;
+    while let Some((from, to, kind)) = unchecked_entries.pop() {
         if kind == Kind::Link {
             let target = backend.read_link(&from)?;
             // Refuse only a link that stays inside the dataset now, and would leave it after the move.
@@ -57,12 +57,13 @@ pub(super) fn check_move(backend: &dyn WritableBackend, from: &RelativePath, to:
                 tracing::warn!("a rename is refused: at {:?}, {why}", to.as_str());
                 return Err(errno(libc::EPERM));
             }
-        } else if kind == Kind::Directory && searched < MAX_SEARCHED {
+        } else if kind == Kind::Directory && searched_count < MAX_SEARCHED {
             let entries = backend.list(&from)?;
-            searched += entries.len();
+            searched_count += entries.len();
             for entry in entries.into_iter().filter(|entry| entry.kind != Kind::File) {
-                let below = |directory: &RelativePath| directory.join(&entry.name).map_err(|error| bad_path(&error));
-                waiting.push((below(&from)?, below(&to)?, entry.kind));
+                let path_below =
+                    |directory: &RelativePath| directory.join(&entry.name).map_err(|error| bad_path(&error));
+                unchecked_entries.push((path_below(&from)?, path_below(&to)?, entry.kind));
             }
         }
     }

@@ -112,11 +112,11 @@ impl Nodes {
     /// `ESTALE` if it is unknown or unlinked.
     pub fn path(&self, number: u64) -> io::Result<RelativePath> {
         let mut names: Vec<&str> = Vec::new();
-        let mut at = number;
-        while at != ROOT {
-            let node = self.by_number.get(&at).filter(|node| !node.gone).ok_or_else(|| errno(libc::ESTALE))?;
+        let mut ancestor = number;
+        while ancestor != ROOT {
+            let node = self.by_number.get(&ancestor).filter(|node| !node.gone).ok_or_else(|| errno(libc::ESTALE))?;
             names.push(&node.name);
-            at = node.parent;
+            ancestor = node.parent;
         }
         if names.is_empty() {
             return Ok(RelativePath::root());
@@ -156,8 +156,8 @@ impl Nodes {
     /// Returns the inode number for a name that was just looked up, and increments its lookup count. Adds an inode if
     /// the name is new or now refers to another file.
     pub fn enter(&mut self, parent: u64, name: &str, attr: &Attr) -> u64 {
-        let place = (parent, Arc::<str>::from(name));
-        if let Some(number) = self.by_name.get(&place).copied()
+        let name_key = (parent, Arc::<str>::from(name));
+        if let Some(number) = self.by_name.get(&name_key).copied()
             && let Some(node) = self.by_number.get_mut(&number)
         {
             // Reuse the inode, unless the entry's type has changed or another file has replaced one that is open.
@@ -171,15 +171,15 @@ impl Nodes {
             node.gone = true;
         }
         // Derive the new inode's number from the write target's, and use a fallback number if that is taken.
-        let taken = |number: u64| number <= ROOT || self.by_number.contains_key(&number);
+        let is_taken = |number: u64| number <= ROOT || self.by_number.contains_key(&number);
         let mut number = attr.number ^ self.salt;
-        while taken(number) {
+        while is_taken(number) {
             number = self.next;
             self.next += 1;
         }
         let node = Node {
             parent,
-            name: place.1.clone(),
+            name: name_key.1.clone(),
             kind: attr.kind,
             identity: attr.identity,
             lookups: 1,
@@ -189,7 +189,7 @@ impl Nodes {
             last_file: None,
         };
         self.by_number.insert(number, node);
-        self.by_name.insert(place, number);
+        self.by_name.insert(name_key, number);
         number
     }
 
@@ -243,18 +243,18 @@ impl Nodes {
 
     /// Records a rename, which replaces any entry at the destination.
     pub fn renamed(&mut self, parent: u64, name: &str, new_parent: u64, new_name: &str) {
-        let from = (parent, Arc::<str>::from(name));
-        let to = (new_parent, Arc::<str>::from(new_name));
-        if from == to {
+        let old_key = (parent, Arc::<str>::from(name));
+        let new_key = (new_parent, Arc::<str>::from(new_name));
+        if old_key == new_key {
             return;
         }
         self.removed(new_parent, new_name);
-        if let Some(number) = self.by_name.remove(&from)
+        if let Some(number) = self.by_name.remove(&old_key)
             && let Some(node) = self.by_number.get_mut(&number)
         {
             node.parent = new_parent;
-            node.name = to.1.clone();
-            self.by_name.insert(to, number);
+            node.name = new_key.1.clone();
+            self.by_name.insert(new_key, number);
         }
     }
 

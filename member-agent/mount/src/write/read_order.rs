@@ -22,7 +22,7 @@ impl ReadOrder {
         let mut in_flight = self.in_flight.locked();
         in_flight.push(range.clone());
         let precedes = |other: &Range<u64>| other.end == range.start && !other.is_empty();
-        drop(self.finished.wait_while(in_flight, |all| all.iter().any(precedes)));
+        drop(self.finished.wait_while(in_flight, |ranges| ranges.iter().any(precedes)));
 
         let result = read();
 

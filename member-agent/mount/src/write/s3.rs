@@ -141,22 +141,22 @@ impl S3Target {
         if path.is_root() {
             return Ok(directory_at(path));
         }
-        let asked = Instant::now();
-        let found = self.bucket.call(async |store| match store.find(path).await {
+        let requested_at = Instant::now();
+        let result = self.bucket.call(async |store| match store.find(path).await {
             Err(error @ TransferError::NotFound { .. }) => {
                 // No object has this key, but it may be a directory. Only one with a marker object has a stored mode.
-                let marked = store.directory(path).await?.ok_or(error)?.marked;
-                let mode = if marked { store.directory_mode(path).await? } else { None };
+                let has_marker = store.directory(path).await?.ok_or(error)?.marked;
+                let mode = if has_marker { store.directory_mode(path).await? } else { None };
                 Ok(Found {
                     entry: mode.map_or(Entry::DIRECTORY, |mode| Entry::Directory { mode }),
                     ..directory_at(path)
                 })
             }
-            found => found,
+            result => result,
         });
         // Directories are cached too, because the kernel looks up every directory of a path on each call.
-        self.bucket.remember(path, asked, found.as_ref().ok().cloned());
-        found
+        self.bucket.remember(path, requested_at, result.as_ref().ok().cloned());
+        result
     }
 
     /// Stats a path through the attribute cache.
@@ -248,18 +248,18 @@ impl S3Target {
     /// handles keep working. If the call fails, the mark is removed again.
     fn replacing<T>(&self, path: &RelativePath, call: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
         let staged = self.staged(path);
-        let held = staged.as_deref().map(Staged::hold);
-        if let Some(held) = &held {
-            held.detach()?;
+        let change_lock = staged.as_deref().map(Staged::hold);
+        if let Some(change_lock) = &change_lock {
+            change_lock.detach()?;
         }
-        let done = call();
-        match (&done, held) {
+        let result = call();
+        match (&result, change_lock) {
             (Ok(_), _) => drop(self.table().remove(path)),
-            (Err(_), Some(held)) => held.attach(),
+            (Err(_), Some(change_lock)) => change_lock.attach(),
             (Err(_), None) => {}
         }
         self.changed_entry(path);
-        done
+        result
     }
 
     fn put_directory(&self, path: &RelativePath, mode: u32) -> io::Result<()> {
@@ -310,19 +310,20 @@ impl WritableBackend for S3Target {
     fn list(&self, path: &RelativePath) -> io::Result<Vec<Listed>> {
         // New files have no object yet. Collect them before listing the store: in the other order, a file that is
         // uploaded between the two steps would be in neither list.
-        let open = self.all_staged(|open| open.parent().as_ref() == Some(path)).into_iter();
-        let new = open.filter(|(_, staged)| staged.is_new()).filter_map(|(path, _)| path.name().map(str::to_owned));
-        let mut listed: HashMap<String, Kind> = new.map(|name| (name, Kind::File)).collect();
-        let asked = Instant::now();
-        for found in self.bucket.call(async |store| store.children(path).await)? {
-            listed.extend(found.path.name().map(|name| (name.to_owned(), self.attr(&found).kind)));
+        let open_files = self.all_staged(|file| file.parent().as_ref() == Some(path)).into_iter();
+        let new_names =
+            open_files.filter(|(_, staged)| staged.is_new()).filter_map(|(path, _)| path.name().map(str::to_owned));
+        let mut kinds_by_name: HashMap<String, Kind> = new_names.map(|name| (name, Kind::File)).collect();
+        let requested_at = Instant::now();
+        for child in self.bucket.call(async |store| store.children(path).await)? {
+            kinds_by_name.extend(child.path.name().map(|name| (name.to_owned(), self.attr(&child).kind)));
             // Cache a file's attributes only if the listing included its modification time.
-            if matches!(&found.entry, Entry::File(file) if file.mtime_ns != 0) {
-                self.bucket.remember(&found.path.clone(), asked, Some(found));
+            if matches!(&child.entry, Entry::File(file) if file.mtime_ns != 0) {
+                self.bucket.remember(&child.path.clone(), requested_at, Some(child));
             }
         }
         let number = |name: &str| path.join(name).map_or(0, |path| hash(&path));
-        Ok(listed.into_iter().map(|(name, kind)| Listed { number: number(&name), name, kind }).collect())
+        Ok(kinds_by_name.into_iter().map(|(name, kind)| Listed { number: number(&name), name, kind }).collect())
     }
 
     fn open(&self, path: &RelativePath, how: OpenMode) -> io::Result<Arc<dyn OpenFile>> {
@@ -387,8 +388,8 @@ impl WritableBackend for S3Target {
             // Changes of owners, and of the times of directories and links, are ignored without an error, because `tar`
             // and `cp -a` set them.
             Current::Stored(Found { entry: Entry::Directory { mode }, .. }) if !path.is_root() => {
-                let changed = changes.mode.map(|changed| changed & 0o7777).filter(|changed| *changed != mode);
-                return changed.map_or(Ok(()), |mode| self.put_directory(path, mode));
+                let new_mode = changes.mode.map(|bits| bits & 0o7777).filter(|bits| *bits != mode);
+                return new_mode.map_or(Ok(()), |mode| self.put_directory(path, mode));
             }
             Current::Stored(_) => return Ok(()),
         };
@@ -411,9 +412,9 @@ impl WritableBackend for S3Target {
         if file.size > MAX_SERVER_SIDE_COPY_BYTES {
             return Err(errno(libc::EPERM));
         }
-        let copied = self.bucket.call(async |store| store.copy(path, path, file.size, Some(&file)).await);
-        self.bucket.remember(path, Instant::now(), copied.as_ref().ok().cloned());
-        copied.map(drop)
+        let copy_result = self.bucket.call(async |store| store.copy(path, path, file.size, Some(&file)).await);
+        self.bucket.remember(path, Instant::now(), copy_result.as_ref().ok().cloned());
+        copy_result.map(drop)
     }
 
     /// A no-op: acknowledged object writes are already durable.

@@ -220,14 +220,14 @@ impl Opener {
         specs: &[WriteTargetSpec],
         unfinished: &[Unfinished],
     ) -> Result<WriteTargets, OpenError> {
-        let mut placed = Vec::new();
-        let mut hidden = Vec::new();
+        let mut sources = Vec::new();
+        let mut hidden_paths = Vec::new();
         for (index, spec) in specs.iter().enumerate() {
             // Leave out the pause of writes, so that a bucket's spec compares equal when only the pause has changed.
             let spec = &WriteTargetSpec { hold: None, ..spec.clone() };
             let uri = spec.uri.clone();
-            let text = spec.path.trim_matches('/');
-            let path = if text.is_empty() { Ok(RelativePath::root()) } else { RelativePath::parse(text) };
+            let path_text = spec.path.trim_matches('/');
+            let path = if path_text.is_empty() { Ok(RelativePath::root()) } else { RelativePath::parse(path_text) };
             let path = path.map_err(|error| OpenError::Path { uri: uri.clone(), why: error.to_string() })?;
             let backend: Arc<dyn WritableBackend> = match uri.split_once("://") {
                 Some(("file", directory)) => {
@@ -247,11 +247,11 @@ impl Opener {
                 }
                 _ => return Err(OpenError::Scheme { uri }),
             };
-            hidden.extend(spec.hidden.iter().cloned());
-            placed.push(MountedSource { path, backend, read_only: spec.read_only });
+            hidden_paths.extend(spec.hidden.iter().cloned());
+            sources.push(MountedSource { path, backend, read_only: spec.read_only });
         }
         self.specs = specs.to_vec();
-        Ok(WriteTargets::new(placed).hiding(hidden))
+        Ok(WriteTargets::new(sources).hiding(hidden_paths))
     }
 
     /// Returns the bucket for a write target. The bucket that is already open at this index is reused if only its
@@ -270,16 +270,17 @@ impl Opener {
             ..Location::default()
         };
         let bucket = match self.buckets.get(&index) {
-            Some((known, bucket)) if known == spec => bucket.clone(),
-            Some((known, bucket)) if known.is_same_place(spec) => {
+            Some((previous_spec, bucket)) if previous_spec == spec => bucket.clone(),
+            Some((previous_spec, bucket)) if previous_spec.is_same_place(spec) => {
                 bucket.set_credentials(&location)?;
                 bucket.clone()
             }
             _ => {
-                let own = Owner { uid: nix::unistd::geteuid().as_raw(), gid: nix::unistd::getegid().as_raw() };
+                let process_owner =
+                    Owner { uid: nix::unistd::geteuid().as_raw(), gid: nix::unistd::getegid().as_raw() };
                 let staging = self.staging.clone();
                 let cache = self.cache.clone();
-                let settings = Settings { index, path, owner: spec.owner.unwrap_or(own), staging, cache };
+                let settings = Settings { index, path, owner: spec.owner.unwrap_or(process_owner), staging, cache };
                 Arc::new(S3Target::open(&location, settings, Handle::current())?)
             }
         };

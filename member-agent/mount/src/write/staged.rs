@@ -216,26 +216,24 @@ impl Staged {
             drop(content);
 
             let length = range.end - range.start;
-            let fetched = self.bucket.call(async |store| store.read(&path, Some(&tag), range.start, length).await);
-            let has_room = fetched.is_ok() && staging.take(CHUNK_BYTES).is_ok();
+            let fetch_result = self.bucket.call(async |store| store.read(&path, Some(&tag), range.start, length).await);
+            let has_room = fetch_result.is_ok() && staging.take(CHUNK_BYTES).is_ok();
 
             // The file's own upload may have replaced the object, and then the chunk must be fetched from the new one.
-            let mut content = self.content_once(|content| fetched.is_ok() || !content.is_storing);
+            let mut content = self.content_once(|content| fetch_result.is_ok() || !content.is_storing);
             content.fetching.remove(&chunk);
             self.settled.notify_all();
             // The file may have been moved, written or truncated during the fetch. If so, start again.
-            let is_wanted = content.path == path && content.chunks.missing(chunk) == Some((tag, range.clone()));
-            let data =
-                fetched.and_then(|data| if data.len() as u64 == length { Ok(data) } else { Err(errno(libc::EIO)) });
-            if has_room
-                && is_wanted
-                && data.as_ref().is_ok_and(|data| self.file.write_all_at(data, range.start).is_ok())
-            {
+            let is_still_needed = content.path == path && content.chunks.missing(chunk) == Some((tag, range.clone()));
+            let data = fetch_result
+                .and_then(|data| if data.len() as u64 == length { Ok(data) } else { Err(errno(libc::EIO)) });
+            let write_locally = |data: &Bytes| self.file.write_all_at(data, range.start).is_ok();
+            if has_room && is_still_needed && data.as_ref().is_ok_and(write_locally) {
                 content.chunks.add_clean(chunk);
                 return Ok((content, None));
             }
             staging.release(if has_room { CHUNK_BYTES } else { 0 });
-            if is_wanted {
+            if is_still_needed {
                 return Ok((content, Some(data?)));
             }
         }
@@ -272,13 +270,13 @@ impl Staged {
             Some((tag.clone(), runtime.block_on(open).ok()??))
         };
         // Look the object up only once. After a failed read, the cache is not used for this file again.
-        let cached = self.cached.get_or_init(|| Mutex::new(look_up()));
-        let (_, object) = cached.lock().ok()?.clone().filter(|(known, _)| *known == tag)?;
+        let cached_object = self.cached.get_or_init(|| Mutex::new(look_up()));
+        let (_, object) = cached_object.lock().ok()?.clone().filter(|(cached_tag, _)| *cached_tag == tag)?;
         let length = (range.end - range.start) as u32;
         let read = async { tokio::time::timeout(CACHE_TIMEOUT, object.read_at(range.start, length)).await };
         let data = runtime.block_on(read).ok().and_then(Result::ok).filter(|data| data.len() == length as usize);
         if data.is_none() {
-            *cached.lock().ok()? = None;
+            *cached_object.lock().ok()? = None;
         }
         data
     }
@@ -328,10 +326,10 @@ impl Held<'_> {
         let staged = self.staged;
         let staging = &self.staged.bucket.settings.staging;
         // A chunk that is overwritten whole need not be fetched.
-        let (mut content, unstaged) =
+        let (mut content, unstaged_data) =
             if data.len() as u64 == CHUNK_BYTES { (staged.content(), None) } else { staged.load(chunk)? };
-        let mut reserved = 0;
-        if unstaged.is_some() {
+        let mut reserved_bytes = 0;
+        if unstaged_data.is_some() {
             // The chunk's old contents were fetched, but there was no room to keep them.
             return Err(errno(libc::ENOSPC));
         } else if !content.chunks.has(chunk) {
@@ -339,13 +337,13 @@ impl Held<'_> {
             drop(content);
             staging.take(CHUNK_BYTES)?;
             content = staged.content();
-            reserved = CHUNK_BYTES;
+            reserved_bytes = CHUNK_BYTES;
         }
-        let written = staged.file.write_all_at(data, offset);
+        let write_result = staged.file.write_all_at(data, offset);
         // A chunk that was staged counts as written even after a failure, because a part of the write may have arrived.
-        let is_new = (written.is_ok() || content.chunks.has(chunk)) && content.chunks.mark_written(chunk);
-        staging.release(if is_new { 0 } else { reserved });
-        written?;
+        let is_newly_staged = (write_result.is_ok() || content.chunks.has(chunk)) && content.chunks.mark_written(chunk);
+        staging.release(if is_newly_staged { 0 } else { reserved_bytes });
+        write_result?;
         content.size = content.size.max(offset + data.len() as u64);
         content.has_new_data = true;
         Ok(())
@@ -426,12 +424,12 @@ impl Held<'_> {
             let from = content.path.clone();
             Upload { bucket: &staged.bucket, file: &staged.file, chunks, from, to, entry, method: content.method() }
         };
-        let stored = upload.run();
+        let new_tag = upload.run();
         staged.bucket.forget(to);
         let mut content = staged.content();
         content.is_storing = false;
         staged.settled.notify_all();
-        content.chunks.stored_as(Base { tag: stored?, valid_bytes: upload.entry.size });
+        content.chunks.stored_as(Base { tag: new_tag?, valid_bytes: upload.entry.size });
         content.path = to.clone();
         content.stores += 1;
         content.has_new_data = false;
@@ -525,9 +523,9 @@ impl OpenFile for Staged {
     }
 
     fn change(&self, changes: &Changes) -> io::Result<()> {
-        let held = self.hold();
+        let change_lock = self.hold();
         if let Some(size) = changes.size {
-            held.resize(size)?;
+            change_lock.resize(size)?;
         }
         let mut content = self.content();
         if let Some(mode) = changes.mode.filter(|mode| *mode != content.mode) {

@@ -126,24 +126,24 @@ impl WritableBackend for WriteTargets {
 
     fn list(&self, path: &RelativePath) -> io::Result<Vec<Listed>> {
         match self.find(path)? {
-            Found::WritableBackend(index, source, inside) => {
-                let listed = source.backend.list(&inside)?.into_iter();
-                let hidden: Vec<_> = self.hidden.iter().filter_map(|hidden| hidden.strip_prefix(path)).collect();
-                let listed = listed.filter(|listed| !hidden.iter().any(|name| name.as_str() == listed.name));
-                Ok(listed.map(|listed| Listed { number: tagged(index, listed.number), ..listed }).collect())
+            Found::WritableBackend(index, source, inner_path) => {
+                let entries = source.backend.list(&inner_path)?.into_iter();
+                let hidden_names: Vec<_> = self.hidden.iter().filter_map(|hidden| hidden.strip_prefix(path)).collect();
+                let entries = entries.filter(|entry| !hidden_names.iter().any(|name| name.as_str() == entry.name));
+                Ok(entries.map(|entry| Listed { number: tagged(index, entry.number), ..entry }).collect())
             }
             Found::SyntheticDirectory => {
                 // List the next component of the path of each write target below this directory.
-                let mut names = BTreeMap::new();
+                let mut numbers_by_name = BTreeMap::new();
                 for source in &self.sources {
-                    let next = source.path.strip_prefix(path);
-                    if let Some(name) = next.as_ref().and_then(|next| next.components().next()) {
+                    let remainder = source.path.strip_prefix(path);
+                    if let Some(name) = remainder.as_ref().and_then(|remainder| remainder.components().next()) {
                         let child = path.join(name).map_err(|_| errno(libc::ENAMETOOLONG))?;
-                        names.insert(name.to_owned(), self.synthetic_parent(&child).number);
+                        numbers_by_name.insert(name.to_owned(), self.synthetic_parent(&child).number);
                     }
                 }
                 let entry = |(name, number)| Listed { name, kind: Kind::Directory, number };
-                Ok(names.into_iter().map(entry).collect())
+                Ok(numbers_by_name.into_iter().map(entry).collect())
             }
         }
     }

@@ -90,16 +90,17 @@ impl S3Target {
     /// there are too many, or one is too large to copy.
     fn rename_directory(&self, from: &RelativePath, to: &RelativePath, mode: u32) -> io::Result<()> {
         let new_path = |path: &RelativePath| {
-            let inside = path.strip_prefix(from).ok_or_else(|| errno(libc::EINVAL))?;
-            to.join_path(&inside).map_err(|error| bad_path(&error))
+            let relative_path = path.strip_prefix(from).ok_or_else(|| errno(libc::EINVAL))?;
+            to.join_path(&relative_path).map_err(|error| bad_path(&error))
         };
         // Lock the open files below the directory, so that none is uploaded between the listing and the deletion.
-        let open = self.all_staged(|path| path.strip_prefix(from).is_some());
-        let held: Vec<_> =
-            open.iter().map(|(path, staged)| Ok((staged.hold(), new_path(path)?))).collect::<io::Result<_>>()?;
+        let open_files = self.all_staged(|path| path.strip_prefix(from).is_some());
+        let locks: Vec<_> =
+            open_files.iter().map(|(path, staged)| Ok((staged.hold(), new_path(path)?))).collect::<io::Result<_>>()?;
         // Plan the moves. `objects` becomes `None` if there are too many, or one is too large to copy.
         let objects = self.bucket.call(async |store| store.descendants(from, MAX_OBJECTS).await)?;
-        let objects = objects.filter(|all| all.iter().all(|object| object.size <= MAX_SERVER_SIDE_COPY_BYTES));
+        let objects = objects
+            .filter(|objects_below| objects_below.iter().all(|object| object.size <= MAX_SERVER_SIDE_COPY_BYTES));
         let plan = |object: Descendant| Ok(Move { from: object.path.clone(), to: new_path(&object.path)?, object });
         let moves: Vec<Move> =
             objects.ok_or_else(|| errno(libc::EXDEV))?.into_iter().map(plan).collect::<io::Result<_>>()?;
@@ -108,12 +109,12 @@ impl S3Target {
         let copies = self.bucket.runtime.block_on(self.copy_all(&moves))?;
         self.put_directory(to, mode)?;
         self.changed_entry(to);
-        for ((path, staged), (held, new_path)) in open.iter().zip(held) {
-            held.moved(&new_path, copies.get(path));
+        for ((path, staged), (lock, new_path)) in open_files.iter().zip(locks) {
+            lock.moved(&new_path, copies.get(path));
             self.table().remove(path);
             self.record_open(&new_path, staged);
         }
-        self.bucket.runtime.block_on(self.remove_all(moves.iter().map(|moved| &moved.from)))?;
+        self.bucket.runtime.block_on(self.remove_all(moves.iter().map(|object_move| &object_move.from)))?;
         self.remove(from)
     }
 
@@ -121,7 +122,7 @@ impl S3Target {
     /// fails, tries to delete all copies again.
     async fn copy_all(&self, moves: &[Move]) -> io::Result<HashMap<RelativePath, (Tag, Tag)>> {
         let copy = async |Move { object, from, to }: &Move| {
-            let copied = self.bucket.with_retries(async |store| {
+            let copying = self.bucket.with_retries(async |store| {
                 if !object.is_marker {
                     return Ok(store.copy(from, to, object.size, None).await?.tag);
                 }
@@ -131,13 +132,13 @@ impl S3Target {
                 }
                 Ok(object.tag.clone())
             });
-            let copied = copied.await;
+            let new_tag = copying.await;
             self.bucket.forget(to);
-            copied.map(|tag| (from.clone(), (object.tag.clone(), tag)))
+            new_tag.map(|tag| (from.clone(), (object.tag.clone(), tag)))
         };
         let copies = stream::iter(moves).map(copy).buffer_unordered(CONCURRENT_OBJECTS).try_collect().await;
         if copies.is_err()
-            && let Err(error) = self.remove_all(moves.iter().map(|moved| &moved.to)).await
+            && let Err(error) = self.remove_all(moves.iter().map(|object_move| &object_move.to)).await
         {
             tracing::warn!(%error, "a directory could not be renamed, and some copies stay under the new name");
         }

@@ -75,7 +75,7 @@ impl Upload<'_> {
             let settings = &self.bucket.settings;
             let record = Unfinished { target: settings.index, path: self.to.to_string(), upload };
             match settings.staging.record_upload(&record) {
-                Ok(recorded) => *unfinished = Some((record.upload, recorded)),
+                Ok(disk_record) => *unfinished = Some((record.upload, disk_record)),
                 Err(error) => {
                     uploader.abort().await?;
                     return Err(self.local_error(store, error));
@@ -87,15 +87,20 @@ impl Upload<'_> {
 
     /// Assembles a range from staged chunks and the base object. The range must start at a chunk boundary.
     async fn gather(&self, store: &Objects, range: Range<u64>) -> Result<Bytes, TransferError> {
-        let failed = |error| self.local_error(store, error);
-        let length = u32::try_from(range.end - range.start).map_err(|_| failed(errno(nix::libc::EFBIG)))?;
-        let mut data = read_file(self.file, range.start, length).map_err(failed)?;
+        let local_error = |error| self.local_error(store, error);
+        let length = u32::try_from(range.end - range.start).map_err(|_| local_error(errno(nix::libc::EFBIG)))?;
+        let mut data = read_file(self.file, range.start, length).map_err(local_error)?;
         data.resize(length as usize, 0);
-        for (tag, missing) in covering(&range).filter_map(|chunk| self.chunks.missing(chunk)) {
-            let read = store.read(&self.from, Some(&tag), missing.start, missing.end - missing.start).await?;
-            let place = data.get_mut((missing.start - range.start) as usize..(missing.end - range.start) as usize);
-            let place = place.filter(|place| place.len() == read.len()).ok_or_else(|| failed(errno(nix::libc::EIO)))?;
-            place.copy_from_slice(&read);
+        for (tag, missing_range) in covering(&range).filter_map(|chunk| self.chunks.missing(chunk)) {
+            let base_data = store
+                .read(&self.from, Some(&tag), missing_range.start, missing_range.end - missing_range.start)
+                .await?;
+            let destination =
+                data.get_mut((missing_range.start - range.start) as usize..(missing_range.end - range.start) as usize);
+            let destination = destination
+                .filter(|destination| destination.len() == base_data.len())
+                .ok_or_else(|| local_error(errno(nix::libc::EIO)))?;
+            destination.copy_from_slice(&base_data);
         }
         Ok(data.into())
     }
