@@ -52,11 +52,11 @@ impl ChartSettings {
     /// For each node label, the values that mark a node as unable to run the image. Nodes are excluded rather than
     /// selected, because virtual nodes may lack these labels.
     fn other_platforms(&self) -> Vec<(&'static str, Vec<&'static str>)> {
-        let own = self.architectures.as_deref().unwrap_or_default();
-        let others = ARCHITECTURES
-            .into_iter()
-            .filter(|other| !own.is_empty() && !own.iter().any(|architecture| architecture == other));
-        [(OS, vec!["windows"]), (ARCHITECTURE, others.collect())]
+        let image_architectures = self.architectures.as_deref().unwrap_or_default();
+        let other_architectures = ARCHITECTURES.into_iter().filter(|other| {
+            !image_architectures.is_empty() && !image_architectures.iter().any(|architecture| architecture == other)
+        });
+        [(OS, vec!["windows"]), (ARCHITECTURE, other_architectures.collect())]
             .into_iter()
             .filter(|(_, values)| !values.is_empty())
             .collect()

@@ -36,8 +36,8 @@ pub type ClaimUsers = Arc<[ClaimUser]>;
 
 /// Lists the pods of a namespace that have claims, from the API server's cache.
 pub async fn users(client: &Client, namespace: &str) -> Result<ClaimUsers, Error> {
-    let unfinished = ListParams::default().fields("status.phase!=Succeeded,status.phase!=Failed").match_any();
-    let pods = Api::<Pod>::namespaced(client.clone(), namespace).list(&unfinished).await;
+    let unfinished_pods = ListParams::default().fields("status.phase!=Succeeded,status.phase!=Failed").match_any();
+    let pods = Api::<Pod>::namespaced(client.clone(), namespace).list(&unfinished_pods).await;
     let user = |pod: &Pod| {
         let spec = pod.spec.as_ref()?;
         let claims = spec.volumes.iter().flatten().filter_map(|volume| volume.persistent_volume_claim.as_ref());
@@ -82,53 +82,64 @@ pub fn applications_of<'a>(claim: &str, users: &'a [ClaimUser]) -> impl Iterator
 /// Decides where an exporter pod may run, given the pods (`users`) that use its claims. Returns the node to which it
 /// must be pinned, or `None` if it may run anywhere.
 ///
-/// `own` is the value of its label [`CLAIMS_OF`]. If `needs_them_alone` is set, the exporter may not share a claim with
-/// any other pod.
+/// `exporter_id` is the value of its label [`CLAIMS_OF`]. If `needs_claims_alone` is set, the exporter may not share a
+/// claim with any other pod.
 ///
 /// # Errors
 /// Why the exporter must not run at present.
 pub(crate) fn node_for(
-    own: &str,
+    exporter_id: &str,
     claims: &[PersistentVolumeClaim],
     users: &[ClaimUser],
-    needs_them_alone: bool,
+    needs_claims_alone: bool,
 ) -> Result<Option<String>, String> {
-    let is_own = |user: &&ClaimUser| user.exporter.as_deref() == Some(own);
-    let mut needed: Option<&String> = None;
+    let is_this_exporter = |user: &&ClaimUser| user.exporter.as_deref() == Some(exporter_id);
+    let mut required_node: Option<&String> = None;
     for claim in claims {
         let name = claim.name_any();
         let has_mode = |mode: &str| {
             claim.spec.iter().flat_map(|spec| spec.access_modes.iter().flatten()).any(|offered| offered == mode)
         };
         let is_bound = claim.spec.as_ref().is_some_and(|spec| spec.volume_name.is_some());
-        let has_one_node = has_mode("ReadWriteOnce") && !has_mode("ReadWriteMany");
-        for user in users.iter().filter(|user| !user.gives_way && !is_own(user) && user.claims.contains(&name)) {
-            let why = match &user.node {
-                _ if has_mode("ReadWriteOncePod") => "which only one pod can mount (ReadWriteOncePod)",
-                _ if needs_them_alone => "whose files get another group when it is written in a restricted namespace",
-                // Let the user's pod be scheduled first, because the first pod may decide in which zone the volume is
-                // created.
-                None if !is_bound => "which is not bound yet",
-                // The first pod that uses a single-node claim decides the node. A pod on another node is a conflict.
-                Some(node) if has_one_node && !user.is_terminating && *needed.get_or_insert(node) != node => {
-                    "which only one node can mount (ReadWriteOnce), and a pod on another node uses these claims too"
+        let is_single_node = has_mode("ReadWriteOnce") && !has_mode("ReadWriteMany");
+        for user in
+            users.iter().filter(|user| !user.gives_way && !is_this_exporter(user) && user.claims.contains(&name))
+        {
+            let why = if has_mode("ReadWriteOncePod") {
+                "which only one pod can mount (ReadWriteOncePod)"
+            } else if needs_claims_alone {
+                "whose files get another group when it is written in a restricted namespace"
+            } else {
+                match &user.node {
+                    // Let the user's pod be scheduled first, because the first pod may decide in which zone the volume
+                    // is created.
+                    None if !is_bound => "which is not bound yet",
+                    // The first pod that uses a single-node claim decides the node.
+                    Some(node) if is_single_node && !user.is_terminating => {
+                        let first_node = *required_node.get_or_insert(node);
+                        if first_node == node {
+                            continue;
+                        }
+                        "which only one node can mount (ReadWriteOnce), and a pod on another node uses these claims too"
+                    }
+                    _ => continue,
                 }
-                _ => continue,
             };
             return Err(format!("pod {} uses the claim \"{name}\", {why}", user.name));
         }
     }
     // Pinning or unpinning restarts the exporter, so one that is in the right place stays as it is.
-    let placed = users.iter().filter(is_own).find(|own| own.node.is_some() && !own.is_terminating);
-    Ok(match placed {
-        Some(own) if needed.is_none() || own.node.as_ref() == needed => {
-            if own.is_pinned {
-                own.node.clone()
+    let scheduled_exporter =
+        users.iter().filter(is_this_exporter).find(|pod| pod.node.is_some() && !pod.is_terminating);
+    Ok(match scheduled_exporter {
+        Some(pod) if required_node.is_none() || pod.node.as_ref() == required_node => {
+            if pod.is_pinned {
+                pod.node.clone()
             } else {
                 None
             }
         }
-        _ => needed.cloned(),
+        _ => required_node.cloned(),
     })
 }
 

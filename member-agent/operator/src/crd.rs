@@ -94,16 +94,16 @@ pub fn definition(kind: &Kind) -> Value {
 /// The columns that `kubectl get` prints for a kind. Datasets also show the reason of their condition `Ready`.
 fn columns(info: &KindInfo) -> Vec<Value> {
     let column = |column: &fluvial_model::resource::PrinterColumn| {
-        let mut shown = json!({ "name": column.name, "type": column.kind, "jsonPath": json_path(column.pointer) });
+        let mut definition = json!({ "name": column.name, "type": column.kind, "jsonPath": json_path(column.pointer) });
         if column.priority > 0 {
-            shown["priority"] = json!(column.priority);
+            definition["priority"] = json!(column.priority);
         }
-        shown
+        definition
     };
-    let path = r#".status.conditions[?(@.type=="Ready")].reason"#;
-    let reason =
-        (info.kind == Dataset::INFO.kind).then(|| json!({ "name": "Reason", "type": "string", "jsonPath": path }));
-    info.columns.iter().map(column).chain(reason).collect()
+    let reason_path = r#".status.conditions[?(@.type=="Ready")].reason"#;
+    let reason_column = (info.kind == Dataset::INFO.kind)
+        .then(|| json!({ "name": "Reason", "type": "string", "jsonPath": reason_path }));
+    info.columns.iter().map(column).chain(reason_column).collect()
 }
 
 /// The CRD's `status` and `scale` subresources, or `None` if the kind has neither.

@@ -247,9 +247,9 @@ impl Inputs<'_> {
             return None;
         }
         let age = self.now.duration_since(self.dataset.metadata.creation_timestamp?);
-        let quiet_for = self.now.duration_since(last_progress);
-        let left = (STATUS_DEBOUNCE - quiet_for).min(MAX_STATUS_DELAY - age);
-        Duration::try_from(left).ok().filter(|left| !left.is_zero() && !age.is_negative())
+        let time_since_progress = self.now.duration_since(last_progress);
+        let delay = (STATUS_DEBOUNCE - time_since_progress).min(MAX_STATUS_DELAY - age);
+        Duration::try_from(delay).ok().filter(|delay| !delay.is_zero() && !age.is_negative())
     }
 }
 
@@ -415,7 +415,7 @@ fn name_conflict(inputs: &Inputs<'_>) -> Option<Condition> {
 /// Decides whether pods can read a Dataset, and why. `engine` is its external engine, if it has one.
 fn readiness(inputs: &Inputs<'_>, engine: Option<&EngineStatus>) -> Readiness {
     use DatasetPhase::{Failed, NotBound};
-    let Inputs { dataset, runtime, choice, known_as, binding, surroundings, .. } = *inputs;
+    let Inputs { dataset, runtime, choice, known_as: hub_name, binding, surroundings, .. } = *inputs;
     let name = &dataset.metadata.name;
     if let Some(engine) = engine
         && engine.ready_workers == 0
@@ -432,21 +432,23 @@ fn readiness(inputs: &Inputs<'_>, engine: Option<&EngineStatus>) -> Readiness {
     {
         return Readiness::new(NotBound, "EngineNotEnabled", why.clone());
     }
-    match known_as {
-        Ok(_) if let Some(obstacle) = &surroundings.exporter => {
-            Readiness::new(NotBound, &obstacle.reason, obstacle.message.clone())
-        }
-        _ if inputs.is_served() => binding.claim_blocker(name).unwrap_or_else(|| with_bound_claim(inputs)),
-        _ if runtime.is_none() && !inputs.is_from_hub() => {
-            let message = format!("there is no runtime called \"{name}\", such as a NodeCacheRuntime");
-            // Report a failed scan before the missing runtime, because a Dataset that is only copied needs no runtime.
-            match inputs.dataset_state.and_then(|state| state.problem.as_ref()) {
-                Some(problem) => {
-                    Readiness::new(NotBound, SCAN_FAILED, format!("{}; also, {message}", describe(problem)))
-                }
-                None => Readiness::new(NotBound, NO_RUNTIME, message),
-            }
-        }
+    if hub_name.is_ok()
+        && let Some(obstacle) = &surroundings.exporter
+    {
+        return Readiness::new(NotBound, &obstacle.reason, obstacle.message.clone());
+    }
+    if inputs.is_served() {
+        return binding.claim_blocker(name).unwrap_or_else(|| with_bound_claim(inputs));
+    }
+    if runtime.is_none() && !inputs.is_from_hub() {
+        let message = format!("there is no runtime called \"{name}\", such as a NodeCacheRuntime");
+        // Report a failed scan before the missing runtime, because a Dataset that is only copied needs no runtime.
+        return match inputs.dataset_state.and_then(|state| state.problem.as_ref()) {
+            Some(problem) => Readiness::new(NotBound, SCAN_FAILED, format!("{}; also, {message}", describe(problem))),
+            None => Readiness::new(NotBound, NO_RUNTIME, message),
+        };
+    }
+    match hub_name {
         Err(refusal @ Refusal::Final(_)) => Readiness::new(Failed, "Refused", refusal.to_string()),
         Err(refusal @ Refusal::Busy(_)) => Readiness::new(NotBound, HUB_BUSY, refusal.to_string()),
         Err(refusal @ Refusal::HubUnreachable(_)) => Readiness::new(NotBound, HUB_AWAY, refusal.to_string()),
@@ -547,13 +549,13 @@ fn served(inputs: &Inputs<'_>) -> Readiness {
         message += ", but not write, since a claim's access modes cannot change: stop its pods and delete the claim, which is then \
                     created again";
     }
-    if let Ok(on_hub) = inputs.known_as
-        && on_hub != dataset.metadata.name
+    if let Ok(hub_name) = inputs.known_as
+        && hub_name != dataset.metadata.name
     {
-        message += &format!("; the hub calls it \"{on_hub}\", because another dataset had its name");
+        message += &format!("; the hub calls it \"{hub_name}\", because another dataset had its name");
     }
-    let unreadable = state.and_then(|state| state.cache.as_ref()).map_or("", |cache| &cache.unreadable);
-    if unreadable.is_empty() {
+    let unreadable_files = state.and_then(|state| state.cache.as_ref()).map_or("", |cache| &cache.unreadable);
+    if unreadable_files.is_empty() {
         return Readiness::new(DatasetPhase::Bound, SERVED, message);
     }
     let has_claims = dataset.spec.mounts.iter().any(|mount| mount.mount_point.starts_with("pvc://"));
@@ -563,33 +565,33 @@ fn served(inputs: &Inputs<'_>) -> Readiness {
         "make them readable and scan again"
     };
     let has_files = state.and_then(|state| state.cache_report.as_ref()).is_some_and(|report| report.total_files > 0);
-    let (phase, rest) =
+    let (phase, consequence) =
         if has_files { (DatasetPhase::Bound, &*message) } else { (DatasetPhase::Failed, "pods would see no files") };
-    let message = format!("some files of its sources cannot be read ({unreadable}): {advice}; {rest}");
+    let message = format!("some files of its sources cannot be read ({unreadable_files}): {advice}; {consequence}");
     Readiness::new(phase, FILES_UNREADABLE, message)
 }
 
 /// The message of a Dataset that is served. It names the claim, and explains why the volume is read-only if the access
 /// modes allow writing.
 fn served_message(dataset: &Dataset, state: Option<&DatasetState>) -> String {
-    let mut served = format!("pods can read it through the claim \"{}\"", dataset.metadata.name);
+    let mut message = format!("pods can read it through the claim \"{}\"", dataset.metadata.name);
     if state.is_some_and(lacks_workers) {
-        served += &format!(" (it is cached only while they do, because {NO_NODE_MATCHES})");
+        message += &format!(" (it is cached only while they do, because {NO_NODE_MATCHES})");
     }
     let cache = state.and_then(|state| state.cache.as_ref());
     if let Some(cache) = cache.filter(|cache| !cache.read_only_reason.is_empty()) {
-        return format!("{served}, but not write: {}", cache.read_only_reason);
+        return format!("{message}, but not write: {}", cache.read_only_reason);
     }
     let external = cache.and_then(|cache| cache.external.as_ref());
     let holds_objects = external.is_some_and(|external| engines::holds_objects(&external.engine));
     let is_read_only = !holds_objects && cache.is_some_and(|cache| cache.write_targets.is_empty());
     if is_read_only && writes::access(&dataset.spec.access_modes) != WriteAccess::None {
         format!(
-            "{served}, but not write: that needs the access mode ReadWriteMany, and either s3:// sources or an engine \
+            "{message}, but not write: that needs the access mode ReadWriteMany, and either s3:// sources or an engine \
              that can write"
         )
     } else {
-        served
+        message
     }
 }
 

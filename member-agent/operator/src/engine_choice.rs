@@ -26,9 +26,11 @@ impl Choice {
     pub fn new(dataset: &Dataset, runtime: Runtime, enabled: &EnabledEngines) -> Self {
         let runtime = Runtime { cluster: Some(enabled.cluster.clone()), ..runtime };
         let Some(name) = &runtime.engine else { return Self::Native };
-        let is_native = |field: &str| Settings::matches(NATIVE_FIELDS, field);
+        let is_native_field = |field: &str| Settings::matches(NATIVE_FIELDS, field);
         let fallback = |why: String| {
-            Self::Fallback(engines::fallback(dataset, &why) + &engines::ignored(&runtime.settings.ignored(is_native)))
+            Self::Fallback(
+                engines::fallback(dataset, &why) + &engines::ignored(&runtime.settings.ignored(is_native_field)),
+            )
         };
         let definition = if enabled.names.contains(name) { engines::definition(name) } else { None };
         let Some(definition) = definition else {
@@ -39,14 +41,16 @@ impl Choice {
         if let Err(why) = definition.check_dataset(dataset) {
             return fallback(why);
         }
-        let honours = |field: &str| definition.honours_in_pods(field);
+        let honours_field = |field: &str| definition.honours_in_pods(field);
         let is_cached = definition.access == Access::Cached;
         Self::External(Box::new(EngineStatus {
             cluster: enabled.cluster.clone(),
             name: name.clone(),
             message: "waiting for the hub".to_owned(),
-            settings: runtime.settings.honoured(honours).0,
-            ignored_fields: runtime.settings.ignored(|field| honours(field) || (is_cached && is_native(field))),
+            settings: runtime.settings.honoured(honours_field).0,
+            ignored_fields: runtime
+                .settings
+                .ignored(|field| honours_field(field) || (is_cached && is_native_field(field))),
             ..EngineStatus::default()
         }))
     }
@@ -67,13 +71,11 @@ impl Choice {
 
     /// Sets or removes the condition that names the serving engine, from `status.engines`.
     pub(crate) fn set_condition(&self, status: &mut DatasetStatus, now: Timestamp) {
-        let fallbacks = match self {
-            Self::Fallback(why) => std::slice::from_ref(why),
-            _ if status.engines.is_empty() => {
-                return status.conditions.retain(|condition| condition.kind != engines::CONDITION);
-            }
-            _ => &[],
-        };
+        let fallbacks: &[String] = if let Self::Fallback(why) = self { std::slice::from_ref(why) } else { &[] };
+        if fallbacks.is_empty() && status.engines.is_empty() {
+            status.conditions.retain(|condition| condition.kind != engines::CONDITION);
+            return;
+        }
         let summary = engines::summary(&status.engines, fallbacks);
         let condition = Condition {
             kind: engines::CONDITION.to_owned(),
@@ -93,15 +95,17 @@ impl Choice {
 /// A Dataset that an earlier release already serves below the mount's name is left unchanged, because pods depend on
 /// those paths.
 pub(crate) fn show_as_profile_would(dataset: &mut Dataset, runtime_kind: Option<&str>, choice: &Choice) {
-    let thin = Some(ThinRuntime::INFO.kind);
+    let thin_kind = Some(ThinRuntime::INFO.kind);
     // The last status, if it shows that the native cache serves the Dataset.
-    let served = dataset.status.as_ref().filter(|status| status.root.is_some() && status.engines.is_empty());
-    let was_at_root = served.is_some_and(|status| status.mounts.first().is_some_and(|mount| mount.path == "/"));
-    let had_thin = served.and_then(|status| status.runtimes.first()?.kind.as_deref()) == thin;
+    let native_status = dataset.status.as_ref().filter(|status| status.root.is_some() && status.engines.is_empty());
+    let was_at_root = native_status.is_some_and(|status| status.mounts.first().is_some_and(|mount| mount.path == "/"));
+    let had_thin_runtime = native_status.and_then(|status| status.runtimes.first()?.kind.as_deref()) == thin_kind;
     let is_at_root = match runtime_kind {
         // The runtime may be missing only while it is replaced, so keep the current paths unless the spec has changed.
-        None => was_at_root && served.is_some_and(|status| status.observed_generation == dataset.metadata.generation),
-        kind => kind == thin && matches!(choice, Choice::Fallback(_)) && (was_at_root || !had_thin),
+        None => {
+            was_at_root && native_status.is_some_and(|status| status.observed_generation == dataset.metadata.generation)
+        }
+        kind => kind == thin_kind && matches!(choice, Choice::Fallback(_)) && (was_at_root || !had_thin_runtime),
     };
     if is_at_root && engines::mounts_at_root(dataset) {
         "/".clone_into(&mut dataset.spec.mounts[0].path);

@@ -67,22 +67,22 @@ impl EnginePods {
         let mut watches = JoinSet::new();
         let mut templates = Vec::new();
         let templates_changed = watch::Sender::new(());
-        let labelled = watcher::Config::default().labels(DATASET_UID);
-        let (pods, touched) = follow(Api::<Pod>::default_namespaced(client.clone()), (), labelled);
-        watches.spawn(touched.for_each(|_| std::future::ready(())));
+        let engine_pods_only = watcher::Config::default().labels(DATASET_UID);
+        let (pods, changes) = follow(Api::<Pod>::default_namespaced(client.clone()), (), engine_pods_only);
+        watches.spawn(changes.for_each(|_| std::future::ready(())));
         if config.profiles {
             for (prefix, info) in [("thin/", &ThinRuntimeProfile::INFO), ("cache/", &CacheRuntimeClass::INFO)] {
                 let kind = resource(info);
-                let changed = templates_changed.clone();
+                let change_signal = templates_changed.clone();
                 let api = Api::<DynamicObject>::all_with(client.clone(), &kind);
-                let (informer, touched) = follow(api, kind.clone(), watcher::Config::default());
-                watches.spawn(touched.map(move |_| changed.send_replace(())).collect::<()>());
+                let (informer, changes) = follow(api, kind.clone(), watcher::Config::default());
+                watches.spawn(changes.map(move |_| change_signal.send_replace(())).collect::<()>());
                 templates.push((prefix, kind, informer));
             }
         }
         // Take the cluster's Service domain from this pod's DNS search path.
-        let resolver = std::fs::read_to_string("/etc/resolv.conf").unwrap_or_default();
-        let service_domain = resolver.split_whitespace().rfind(|word| word.starts_with("svc."));
+        let resolv_conf = std::fs::read_to_string("/etc/resolv.conf").unwrap_or_default();
+        let service_domain = resolv_conf.split_whitespace().rfind(|word| word.starts_with("svc."));
         let service_domain = service_domain.unwrap_or("svc.cluster.local").to_owned();
         let engines = Self { client, config, service_domain, pods, templates, templates_changed, _watches: watches };
         let _ = tokio::time::timeout(SYNC_TIMEOUT, engines.wait_for_sync()).await;
@@ -164,7 +164,7 @@ impl EnginePods {
         let pods = self.pods_of(&work.dataset.uid);
         let changes = plan::plan(&renderer, &pods, report, secrets, jiff::Timestamp::now());
         // After a failed write, wait for `RETRY_DELAY` before the next attempt.
-        if history.failure.as_ref().is_none_or(|(at, _)| at.elapsed() > RETRY_DELAY) {
+        if history.failure.as_ref().is_none_or(|(failed_at, _)| failed_at.elapsed() > RETRY_DELAY) {
             history.failure = self.apply(&renderer, changes).boxed().await.err().map(|error| match error {
                 kube::Error::Api(status) => (Instant::now(), status.message),
                 error => (Instant::now(), chain(&error)),

@@ -118,18 +118,18 @@ where
 fn with_backoff<K>(
     events: impl Stream<Item = watcher::Result<watcher::Event<K>>>,
 ) -> impl Stream<Item = watcher::Result<watcher::Event<K>>> {
-    let mut init = None;
-    let held = events.flat_map(move |event| {
+    let mut pending_init = None;
+    let events_with_late_init = events.flat_map(move |event| {
         futures::stream::iter(match event {
             Ok(watcher::Event::Init) => {
-                init = Some(event);
+                pending_init = Some(event);
                 Vec::new()
             }
-            Ok(_) => init.take().into_iter().chain([event]).collect(),
+            Ok(_) => pending_init.take().into_iter().chain([event]).collect(),
             Err(_) => vec![event],
         })
     });
-    held.default_backoff()
+    events_with_late_init.default_backoff()
 }
 
 /// Feeds watch events into a new informer cache. Returns the cache and the stream of changed and deleted objects, which
@@ -144,27 +144,28 @@ where
 {
     let name = K::plural(&kind).into_owned();
     let writer = Writer::new(kind);
-    let (is_listed, listed) = watch::channel(false);
+    let (listed_sender, listed) = watch::channel(false);
     let informer = Informer { objects: writer.as_reader(), listed };
     let store = informer.store();
-    let mut before_relist = Vec::new();
-    let touched = reflector(writer, events).flat_map(move |event| {
-        let touched = match event {
+    let mut objects_before_relist = Vec::new();
+    let change_stream = reflector(writer, events).flat_map(move |event| {
+        let changed_objects = match event {
             Ok(watcher::Event::Apply(object) | watcher::Event::Delete(object)) => vec![Arc::new(object)],
             Ok(watcher::Event::Init) => {
-                before_relist = store.state();
+                objects_before_relist = store.state();
                 Vec::new()
             }
             // The store shows a list only once it is complete, so a reconcile triggered now would read the old state.
             Ok(watcher::Event::InitApply(_)) => Vec::new(),
             Ok(watcher::Event::InitDone) => {
-                is_listed.send_replace(true);
+                listed_sender.send_replace(true);
                 // After a list, report every object as changed, and also those that were deleted since the previous
                 // list.
-                let mut touched = store.state();
-                let uids: HashSet<_> = touched.iter().map(|object| object.meta().uid.clone()).collect();
-                touched.extend(before_relist.drain(..).filter(|object| !uids.contains(&object.meta().uid)));
-                touched
+                let mut changed_objects = store.state();
+                let uids: HashSet<_> = changed_objects.iter().map(|object| object.meta().uid.clone()).collect();
+                changed_objects
+                    .extend(objects_before_relist.drain(..).filter(|object| !uids.contains(&object.meta().uid)));
+                changed_objects
             }
             Err(error) => {
                 let error = &error as &dyn std::error::Error;
@@ -172,9 +173,9 @@ where
                 Vec::new()
             }
         };
-        futures::stream::iter(touched).map(|object| Ok(Arc::unwrap_or_clone(object)))
+        futures::stream::iter(changed_objects).map(|object| Ok(Arc::unwrap_or_clone(object)))
     });
-    (informer, touched.boxed())
+    (informer, change_stream.boxed())
 }
 
 /// Converts one of Fluvial's kinds to the description that `kube` uses.

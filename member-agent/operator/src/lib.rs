@@ -135,42 +135,43 @@ async fn new_kinds(client: &Client, known: &BTreeSet<String>) -> Vec<String> {
     }
 }
 
-/// Starts the watches, builds the shared context and runs all controllers. `served` names the kinds that the API server
-/// has; other kinds are not watched.
+/// Starts the watches, builds the shared context and runs all controllers. `served_kinds` names the kinds that the API
+/// server has; other kinds are not watched.
 async fn run_controllers(
     client: Client,
     agent: Arc<dyn Agent>,
     driver: &str,
     service: Service,
     webhook: Option<&webhook::Config>,
-    served: &BTreeSet<String>,
+    served_kinds: &BTreeSet<String>,
 ) {
-    let is_served = |kind: &str| served.contains(kind);
+    let is_served = |kind: &str| served_kinds.contains(kind);
     // Each watch yields a cache of its objects, which goes into the shared context, and a stream of changes, which
     // wakes one controller.
     let watch = |info| {
         let kind = resource(info);
         let api = Api::<DynamicObject>::all_with(client.clone(), &kind);
-        let (store, touched) = informer::follow(api, kind.clone(), watcher::Config::default());
-        (kind, store, touched)
+        let (store, changes) = informer::follow(api, kind.clone(), watcher::Config::default());
+        (kind, store, changes)
     };
-    let (kind, datasets, touched) = watch(&Dataset::INFO);
+    let (kind, datasets, dataset_changes) = watch(&Dataset::INFO);
     let runtimes = RUNTIMES.into_iter().filter(|info| is_served(info.kind)).map(watch);
-    let (stores, changed) = runtimes.map(|(kind, store, touched)| ((kind.clone(), store), (kind, touched))).unzip();
-    let (volumes, of_volumes) = informer::volumes(&client);
-    let (claims, of_claims) = informer::claims(&client);
-    let (reconcile_trigger, waiting) = mpsc::channel(RECONCILE_QUEUE_CAPACITY);
+    let (runtime_stores, runtime_changes) =
+        runtimes.map(|(kind, store, changes)| ((kind.clone(), store), (kind, changes))).unzip();
+    let (volumes, volume_changes) = informer::volumes(&client);
+    let (claims, claim_changes) = informer::claims(&client);
+    let (reconcile_trigger, reconcile_queue) = mpsc::channel(RECONCILE_QUEUE_CAPACITY);
     let mut operations = Operations::default();
     // Operations are watched only if the cluster has their kind and Fluid does not run them.
     let mut watch_operations = |kind: OperationKind, info: &'static KindInfo| {
-        let (_, store, touched) = (service == Service::Ours && is_served(info.kind)).then(|| watch(info))?;
+        let (_, store, changes) = (service == Service::Ours && is_served(info.kind)).then(|| watch(info))?;
         operations.add(kind, store);
-        Some(touched)
+        Some(changes)
     };
-    let of_loads = watch_operations(OperationKind::DataLoad, &DataLoad::INFO);
-    let of_migrations = watch_operations(OperationKind::DataMigrate, &DataMigrate::INFO);
-    let of_backups = watch_operations(OperationKind::DataBackup, &DataBackup::INFO);
-    let of_processes = watch_operations(OperationKind::DataProcess, &DataProcess::INFO);
+    let load_changes = watch_operations(OperationKind::DataLoad, &DataLoad::INFO);
+    let migration_changes = watch_operations(OperationKind::DataMigrate, &DataMigrate::INFO);
+    let backup_changes = watch_operations(OperationKind::DataBackup, &DataBackup::INFO);
+    let process_changes = watch_operations(OperationKind::DataProcess, &DataProcess::INFO);
     let context = Arc::new(Context {
         client: client.clone(),
         agent,
@@ -178,7 +179,7 @@ async fn run_controllers(
         service,
         kind,
         datasets,
-        runtimes: stores,
+        runtimes: runtime_stores,
         operations,
         volumes,
         claims,
@@ -197,22 +198,27 @@ async fn run_controllers(
         folders_changed: Default::default(),
         started: tokio::time::Instant::now(),
     });
-    let triggers = Triggers { datasets: touched, runtimes: changed, volumes: of_volumes, claims: of_claims };
+    let triggers = Triggers {
+        datasets: dataset_changes,
+        runtimes: runtime_changes,
+        volumes: volume_changes,
+        claims: claim_changes,
+    };
     tokio::join!(
-        controllers::controller::run(context.clone(), triggers, ReceiverStream::new(waiting)),
+        controllers::controller::run(context.clone(), triggers, ReceiverStream::new(reconcile_queue)),
         controllers::inventory::follow(context.clone()),
         controllers::inventory::keep(context.clone()),
-        work::hub_operations::run::<DataLoad>(context.clone(), of_loads),
-        work::hub_operations::run::<DataMigrate>(context.clone(), of_migrations),
-        work::hub_operations::run::<DataBackup>(context.clone(), of_backups),
-        work::processes::run(context.clone(), of_processes),
+        work::hub_operations::run::<DataLoad>(context.clone(), load_changes),
+        work::hub_operations::run::<DataMigrate>(context.clone(), migration_changes),
+        work::hub_operations::run::<DataBackup>(context.clone(), backup_changes),
+        work::processes::run(context.clone(), process_changes),
         async {
             // These controllers run only if Fluvial serves the Datasets. Otherwise Fluid manages nodes, claims and
             // pods.
             if service == Service::Ours {
-                let (nodes, of_nodes) = informer::nodes(&client);
+                let (nodes, node_changes) = informer::nodes(&client);
                 tokio::join!(
-                    pods::machines::follow(context.clone(), nodes.clone(), of_nodes),
+                    pods::machines::follow(context.clone(), nodes.clone(), node_changes),
                     controllers::version_claims::keep(context.clone()),
                     controllers::placed_claims::report(context.clone()),
                     kueue::check::run(context.clone()).boxed(),

@@ -16,13 +16,13 @@ pub(crate) fn selects(terms: Option<&Value>, machine: &str, labels: &Labels) -> 
 /// term matches no node.
 fn term_matches(term: &Value, machine: &str, labels: &Labels) -> bool {
     let rules = |field| term.get(field).and_then(Value::as_array).into_iter().flatten();
-    let by_label = rules("matchExpressions").map(|rule| {
+    let label_verdicts = rules("matchExpressions").map(|rule| {
         let label = rule["key"].as_str().and_then(|key| labels.get(key));
         is_met(rule, label.map(String::as_str))
     });
     // The only field that `matchFields` can name is the node's name.
-    let mut all = by_label.chain(rules("matchFields").map(|rule| is_met(rule, Some(machine)))).peekable();
-    all.peek().is_some() && all.all(|met| met)
+    let mut verdicts = label_verdicts.chain(rules("matchFields").map(|rule| is_met(rule, Some(machine)))).peekable();
+    verdicts.peek().is_some() && verdicts.all(|met| met)
 }
 
 /// Whether a node's value for a label, or its lack of one, meets a node selector requirement.

@@ -96,21 +96,25 @@ pub fn status(
 ) -> Result<Option<Value>, serde_json::Error> {
     // A CacheRuntime's status has its own format, so compute the common status and convert it.
     if runtime.kind == CacheRuntime::INFO.kind {
-        let before: CacheRuntimeStatus = runtime.status.map_or_else(|| Ok(Default::default()), parsed)?;
-        let own = RuntimeStatus {
-            conditions: before.conditions.clone(),
-            setup_duration: before.setup_duration.clone(),
-            mount_time: before.mount_time,
+        let old_status: CacheRuntimeStatus = runtime.status.map_or_else(|| Ok(Default::default()), parsed)?;
+        let common_status = RuntimeStatus {
+            conditions: old_status.conditions.clone(),
+            setup_duration: old_status.setup_duration.clone(),
+            mount_time: old_status.mount_time,
             ..RuntimeStatus::default()
         };
-        let next = to_cache_runtime_status(&before, next_status(runtime, own, dataset, dataset_state, now));
-        let next = with_engine_counts(next, runtime.kind, dataset)?;
-        return (next != before).then(|| serde_json::to_value(next)).transpose();
+        let new_status =
+            to_cache_runtime_status(&old_status, next_status(runtime, common_status, dataset, dataset_state, now));
+        let new_status = with_engine_counts(new_status, runtime.kind, dataset)?;
+        return (new_status != old_status).then(|| serde_json::to_value(new_status)).transpose();
     }
-    let before: RuntimeStatus = runtime.status.map_or_else(|| Ok(Default::default()), parsed)?;
-    let next =
-        with_engine_counts(next_status(runtime, before.clone(), dataset, dataset_state, now), runtime.kind, dataset)?;
-    (next != before).then(|| serde_json::to_value(next)).transpose()
+    let old_status: RuntimeStatus = runtime.status.map_or_else(|| Ok(Default::default()), parsed)?;
+    let new_status = with_engine_counts(
+        next_status(runtime, old_status.clone(), dataset, dataset_state, now),
+        runtime.kind,
+        dataset,
+    )?;
+    (new_status != old_status).then(|| serde_json::to_value(new_status)).transpose()
 }
 
 /// Replaces phases and counts with those of the Dataset's external engine, if it has one.
@@ -137,41 +141,43 @@ fn parsed<T: serde::de::DeserializeOwned>(value: &Value) -> Result<T, serde_json
 /// Derives a runtime's status, in Fluid's terms, from the status of its Dataset.
 fn next_status(
     runtime: &Runtime<'_>,
-    before: RuntimeStatus,
+    old_status: RuntimeStatus,
     dataset: &DatasetStatus,
     dataset_state: Option<&DatasetState>,
     now: Timestamp,
 ) -> RuntimeStatus {
     let is_served = dataset.phase == DatasetPhase::Bound;
     let phase = if is_served { RuntimePhase::Ready } else { RuntimePhase::NotReady };
-    let [desired, existing] = workers(dataset_state);
-    let no_node = dataset_state.is_some_and(lacks_workers).then(|| NO_NODE_MATCHES.to_owned());
-    let mounts = Some(dataset_state.map_or(0, |state| i32::try_from(state.mounts).unwrap_or(i32::MAX)));
-    let worker_phase = match (desired, existing) {
-        _ if no_node.is_some() => RuntimePhase::NotReady,
-        (1.., 0) => RuntimePhase::NotReady,
-        _ if is_served && existing < desired => RuntimePhase::PartialReady,
-        _ => phase,
+    let [desired_workers, existing_workers] = workers(dataset_state);
+    let no_node_reason = dataset_state.is_some_and(lacks_workers).then(|| NO_NODE_MATCHES.to_owned());
+    let mount_count = Some(dataset_state.map_or(0, |state| i32::try_from(state.mounts).unwrap_or(i32::MAX)));
+    let has_no_worker = desired_workers >= 1 && existing_workers == 0;
+    let worker_phase = if no_node_reason.is_some() || has_no_worker {
+        RuntimePhase::NotReady
+    } else if is_served && existing_workers < desired_workers {
+        RuntimePhase::PartialReady
+    } else {
+        phase
     };
     let phase = Some(phase);
-    let existing = Some(existing);
+    let existing_workers = Some(existing_workers);
     let reason = dataset.conditions.first().map(|condition| condition.message.clone());
-    let mut conditions = before.conditions.unwrap_or_default();
+    let mut conditions = old_status.conditions.unwrap_or_default();
     // Fluid has a condition for each part of a runtime. They all repeat the Dataset's first condition here, except that
     // the workers are not ready if no node matches.
     if let Some(condition) = dataset.conditions.first() {
         let observed_generation = runtime.generation;
         let last_transition_time = now;
         for kind in PARTS.map(str::to_owned) {
-            let mut own = Condition { kind, observed_generation, last_transition_time, ..condition.clone() };
-            if own.kind == WORKERS_READY
-                && let Some(why) = no_node.clone()
+            let mut part_condition = Condition { kind, observed_generation, last_transition_time, ..condition.clone() };
+            if part_condition.kind == WORKERS_READY
+                && let Some(why) = no_node_reason.clone()
             {
-                own.status = ConditionStatus::False;
-                own.reason = "NoNodeMatches".to_owned();
-                own.message = why;
+                part_condition.status = ConditionStatus::False;
+                part_condition.reason = "NoNodeMatches".to_owned();
+                part_condition.message = why;
             }
-            set_condition(&mut conditions, own);
+            set_condition(&mut conditions, part_condition);
         }
     }
     // Copy the Dataset's condition that names the serving engine, if it has one.
@@ -181,32 +187,32 @@ fn next_status(
         }
         None => conditions.retain(|condition| condition.kind != engines::CONDITION),
     }
-    let took = || Some(format!("{}s", now.as_second().saturating_sub(runtime.created?.as_second())));
+    let setup_time = || Some(format!("{}s", now.as_second().saturating_sub(runtime.created?.as_second())));
     RuntimeStatus {
         value_file: Some(String::new()),
         master_phase: phase,
         master_reason: reason.clone(),
         worker_phase: Some(worker_phase),
-        worker_reason: no_node.or_else(|| reason.clone()),
+        worker_reason: no_node_reason.or_else(|| reason.clone()),
         fuse_phase: phase,
         fuse_reason: reason,
         desired_master_number_scheduled: Some(0),
         current_master_number_scheduled: Some(0),
         master_number_ready: Some(0),
-        desired_worker_number_scheduled: Some(desired),
-        current_worker_number_scheduled: existing,
-        worker_number_ready: existing,
-        worker_number_available: existing,
-        desired_fuse_number_scheduled: mounts,
-        current_fuse_number_scheduled: mounts,
-        fuse_number_ready: mounts,
+        desired_worker_number_scheduled: Some(desired_workers),
+        current_worker_number_scheduled: existing_workers,
+        worker_number_ready: existing_workers,
+        worker_number_available: existing_workers,
+        desired_fuse_number_scheduled: mount_count,
+        current_fuse_number_scheduled: mount_count,
+        fuse_number_ready: mount_count,
         // These two record when the Dataset was first served, and do not change afterwards.
-        setup_duration: before.setup_duration.or_else(|| if is_served { took() } else { None }),
-        mount_time: before.mount_time.or(is_served.then_some(now)),
+        setup_duration: old_status.setup_duration.or_else(|| if is_served { setup_time() } else { None }),
+        mount_time: old_status.mount_time.or(is_served.then_some(now)),
         conditions: Some(conditions),
         cache_states: Some(dataset.cache_states.clone()),
         selector: Some(SELECTOR.to_owned()),
-        ..before
+        ..old_status
     }
 }
 

@@ -159,14 +159,14 @@ impl Webhook {
     /// For each of a pod's datasets that is cached in this cluster, the cached bytes on each node.
     fn cached_data(&self, namespace: &str, pod: &Value, datasets: &BTreeSet<&str>) -> Vec<Data> {
         let dataset_states = self.context.dataset_states();
-        let read = |name: &str| {
+        let data_of = |name: &str| {
             let (namespace, dataset) =
                 self.context.source_of(namespace, name).unwrap_or_else(|| (namespace.to_owned(), name.to_owned()));
-            let known_as = self.context.hub_name_of(&namespace, &dataset)?;
-            let report = dataset_states.get(&(namespace, known_as))?.cache_report.as_ref()?;
-            let mut nodes: BTreeMap<String, u64> = BTreeMap::new();
+            let hub_name = self.context.hub_name_of(&namespace, &dataset)?;
+            let report = dataset_states.get(&(namespace, hub_name))?.cache_report.as_ref()?;
+            let mut bytes_by_node: BTreeMap<String, u64> = BTreeMap::new();
             for usage in &report.nodes {
-                *nodes.entry(usage.node.clone()).or_default() +=
+                *bytes_by_node.entry(usage.node.clone()).or_default() +=
                     usage.media.iter().map(|medium| medium.cached_bytes).sum::<u64>();
             }
             let (label_prefix, label_suffix, label_value) = REQUIRED;
@@ -174,9 +174,9 @@ impl Webhook {
             let required = [name, dataset.as_str()]
                 .iter()
                 .any(|name| pod["metadata"]["labels"][format!("{label_prefix}{name}{label_suffix}")] == label_value);
-            Some(Data { name: name.to_owned(), bytes: report.total_bytes, held: nodes, required })
+            Some(Data { name: name.to_owned(), bytes: report.total_bytes, held: bytes_by_node, required })
         };
-        datasets.iter().copied().filter_map(read).collect()
+        datasets.iter().copied().filter_map(data_of).collect()
     }
 
     /// Reviews a new pod, and always allows it. If it uses datasets, patches it with node affinity and with the way in
@@ -187,27 +187,31 @@ impl Webhook {
         if datasets.is_empty() {
             return Answer { uid, allowed: true, ..Answer::default() };
         }
-        let data = self.cached_data(&namespace, &pod, &datasets);
+        let cached_datasets = self.cached_data(&namespace, &pod, &datasets);
         // Prefer or require the nodes near the cached data.
         let profile = self.profile.read().ignore_poison().clone();
-        let affinity::Placed { pod: mut desired, warnings } =
-            affinity::place(&pod, &data, &profile, |node| self.labels(node));
+        let affinity::Placed { pod: mut patched_pod, warnings } =
+            affinity::place(&pod, &cached_datasets, &profile, |node| self.labels(node));
         // Deliver the files by a download if the pod asks for one, and otherwise by a node agent or a sidecar.
-        let mounted = sidecar::mounted(&pod, &datasets);
-        if !mounted.is_empty()
+        let mounted_volumes = sidecar::mounted(&pod, &datasets);
+        if !mounted_volumes.is_empty()
             && let Some(sidecar) = self.context.agent.sidecar()
         {
             let machines = self.nodes.state();
             let machines =
                 machines.iter().map(|node| (node.metadata.name.as_deref().unwrap_or_default(), node.labels()));
-            match sidecar::choose(&desired, machines, &sidecar.settings) {
-                _ if download::is_requested(&pod) => download::add(&mut desired, &mounted, &sidecar),
-                ServedBy::Machine => sidecar::require_agent_node(&mut desired, &sidecar.settings),
-                ServedBy::Sidecar(why) => sidecar::add(&mut desired, why, &mounted, &sidecar),
+            if download::is_requested(&pod) {
+                download::add(&mut patched_pod, &mounted_volumes, &sidecar);
+            } else {
+                match sidecar::choose(&patched_pod, machines, &sidecar.settings) {
+                    ServedBy::Machine => sidecar::require_agent_node(&mut patched_pod, &sidecar.settings),
+                    ServedBy::Sidecar(why) => sidecar::add(&mut patched_pod, why, &mounted_volumes, &sidecar),
+                }
             }
         }
-        desired["metadata"]["annotations"][IN_USE] = datasets.iter().copied().collect::<Vec<_>>().join(",").into();
-        let patch = serde_json::to_vec(&json_patch::diff(&pod, &desired)).map(|patch| BASE64_STANDARD.encode(patch));
+        patched_pod["metadata"]["annotations"][IN_USE] = datasets.iter().copied().collect::<Vec<_>>().join(",").into();
+        let patch =
+            serde_json::to_vec(&json_patch::diff(&pod, &patched_pod)).map(|patch| BASE64_STANDARD.encode(patch));
         Answer { uid, allowed: true, patch_type: patch.is_ok().then_some("JSONPatch"), patch: patch.ok(), warnings }
     }
 
@@ -267,11 +271,17 @@ async fn follow_profile(client: &Client, (namespace, name): &NamespacedName, cha
 /// Periodically registers the webhook again, and renews its certificate when that is due.
 ///
 /// A new certificate is first added to the CA bundle, and is served only after API servers have had time to trust it.
-async fn keep_registered(client: &Client, way: &WebhookEndpoint, mut current: Certificate, tls: &RustlsConfig) {
-    let mut next = None;
+async fn keep_registered(
+    client: &Client,
+    endpoint: &WebhookEndpoint,
+    mut served_certificate: Certificate,
+    tls: &RustlsConfig,
+) {
+    let mut next_certificate = None;
     loop {
-        let ca_bundle: String = std::iter::once(&current).chain(&next).map(Certificate::pem).collect();
-        if let Err(error) = register(client, way, &ca_bundle).await {
+        let ca_bundle: String =
+            std::iter::once(&served_certificate).chain(&next_certificate).map(Certificate::pem).collect();
+        if let Err(error) = register(client, endpoint, &ca_bundle).await {
             tracing::warn!(
                 error = &error as &dyn std::error::Error,
                 "the webhook is not registered with the API server yet"
@@ -279,20 +289,20 @@ async fn keep_registered(client: &Client, way: &WebhookEndpoint, mut current: Ce
             tokio::time::sleep(RETRY).await;
             continue;
         }
-        if let Some(certificate) = next.take() {
+        if let Some(certificate) = next_certificate.take() {
             tokio::time::sleep(CA_PROPAGATION_DELAY).await;
             match certificate.server() {
                 Ok(server) => {
                     tls.reload_from_config(server);
-                    current = certificate;
+                    served_certificate = certificate;
                 }
                 Err(error) => tracing::error!(%error, "cannot renew the webhook's certificate"),
             }
         }
         tokio::time::sleep(RESYNC_INTERVAL).await;
-        if current.is_due() {
-            match Certificate::new(way.host()) {
-                Ok(certificate) => next = Some(certificate),
+        if served_certificate.is_due() {
+            match Certificate::new(endpoint.host()) {
+                Ok(certificate) => next_certificate = Some(certificate),
                 Err(error) => tracing::error!(%error, "cannot renew the webhook's certificate"),
             }
         }

@@ -68,7 +68,7 @@ pub(super) struct Exporter<'a> {
 impl Exporter<'_> {
     /// Builds the Deployment whose one pod mounts the claims and serves their files to the cluster's agents.
     pub(super) fn deployment(&self, pod: &Sidecar) -> Value {
-        let only_reads = self.rights == Rights::Read;
+        let is_read_only = self.rights == Rights::Read;
         let mut labels = json!({ CLAIMS_OF: self.id });
         let (volumes, mounts) = self.volumes_and_mounts(pod);
         let annotations: Value = pod.annotations().map(|(name, value)| (name, Value::from(value))).collect();
@@ -76,8 +76,8 @@ impl Exporter<'_> {
         let command =
             ["node", "claims", "--folder=/claims", "--pod-identity=/given", "--data-dir=/work"].map(str::to_owned);
         let addresses = [format!("--listen=[::]:{PORT}"), format!("--advertise=$(ADDRESS):{PORT}")];
-        let give = self.exports.iter().map(|export| format!("--give={export}"));
-        let mut arguments: Vec<String> = command.into_iter().chain(addresses).chain(give).collect();
+        let export_flags = self.exports.iter().map(|export| format!("--give={export}"));
+        let mut arguments: Vec<String> = command.into_iter().chain(addresses).chain(export_flags).collect();
         // Drop all capabilities. Only root gets back those that it needs for other users' files.
         let mut security =
             json!({ "runAsNonRoot": self.user != Some(0), "seccompProfile": { "type": "RuntimeDefault" } });
@@ -85,12 +85,12 @@ impl Exporter<'_> {
         if self.user == Some(0) {
             capabilities["add"] = self.rights.capabilities().into();
         }
-        if !only_reads {
+        if !is_read_only {
             labels[RECEIVER] = self.id.into();
             arguments.push("--writable".to_owned());
         }
         // A pod that does not run as root can write to a new volume only if the volume is given to the pod's group.
-        let volume_group = if !only_reads && self.user != Some(0) { self.group } else { None };
+        let volume_group = if !is_read_only && self.user != Some(0) { self.group } else { None };
         if volume_group.is_some() {
             security["fsGroupChangePolicy"] = "OnRootMismatch".into();
         }

@@ -102,23 +102,27 @@ impl Context {
         if claim_phase == Some("Lost") {
             return self.unbind(dataset, "it has lost its volume").await.map(|()| Binding::Pending);
         }
-        let shown = spec.csi.as_ref().map_or("", |csi| dataset_of(&csi.volume_handle));
-        let wanted = dataset_of(handle);
-        if shown != wanted {
+        let shown_dataset = spec.csi.as_ref().map_or("", |csi| dataset_of(&csi.volume_handle));
+        let wanted_dataset = dataset_of(handle);
+        if shown_dataset != wanted_dataset {
             // If only the version differs, keep the claim while pods use it. Deleting it would leave it terminating
             // until they exit, and no new pod could start meanwhile.
-            if split_reference(shown).0 == split_reference(wanted).0 && self.is_claim_in_use(dataset).await? {
-                return Ok(Binding::InUse { shown: shown.to_owned(), wanted: wanted.to_owned() });
+            if split_reference(shown_dataset).0 == split_reference(wanted_dataset).0
+                && self.is_claim_in_use(dataset).await?
+            {
+                return Ok(Binding::InUse { shown: shown_dataset.to_owned(), wanted: wanted_dataset.to_owned() });
             }
-            let why = format!("it shows {shown}, and is created again for {wanted}");
+            let why = format!("it shows {shown_dataset}, and is created again for {wanted_dataset}");
             return self.unbind(dataset, &why).await.map(|()| Binding::Pending);
         }
         if claim_phase == Some("Bound") {
             return Ok(Binding::Bound);
         }
+        if volume.metadata.deletion_timestamp.is_some() {
+            return Ok(Binding::Pending);
+        }
         // The volume is the right one, but not bound. Delete it if it can never bind or has outdated access modes.
         match (volume.status.as_ref().and_then(|status| status.phase.as_deref()), &claim) {
-            _ if volume.metadata.deletion_timestamp.is_some() => {}
             (Some("Released" | "Failed"), _) => self.delete_volume(&volume).await?,
             (Some("Available"), None) if spec.access_modes != Some(dataset::access_modes(dataset)) => {
                 self.delete_volume(&volume).await?;
@@ -126,9 +130,9 @@ impl Context {
             // Create the claim only once the volume is available. A claim whose volume Kubernetes' volume controller
             // has not seen yet would wait for that controller's next resync.
             (Some("Available"), None) => {
-                let desired = Patch::Apply(dataset::claim(dataset));
+                let claim_patch = Patch::Apply(dataset::claim(dataset));
                 self.claims_api(dataset)
-                    .patch(&meta.name, &apply_params(), &desired)
+                    .patch(&meta.name, &apply_params(), &claim_patch)
                     .await
                     .map_err(Error::api("create the claim"))?;
             }

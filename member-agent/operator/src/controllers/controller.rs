@@ -64,28 +64,30 @@ impl Context {
     /// Registers a Dataset with the hub, unless it was recently registered unchanged. Returns its name on the hub.
     async fn register_with_hub(&self, dataset: &Dataset, runtime: Option<&BoundRuntime>) -> Result<String, Refusal> {
         let meta = &dataset.metadata;
-        let named = (meta.namespace.clone(), meta.name.clone());
+        let dataset_key = (meta.namespace.clone(), meta.name.clone());
         let mut spec = dataset.spec.clone();
         spec.runtimes = runtime.cloned().into_iter().collect();
         let offer = DatasetRegistration::new(meta, spec);
         let dataset_states = self.dataset_states();
-        let is_fresh = |last: &LastRegistration| {
+        let is_fresh = |registration: &LastRegistration| {
             // Register again soon if the hub has lost the dataset. A dataset with a runtime always has a scan or cache
             // assignment here, unless it was deleted on the hub.
             let is_lost =
-                runtime.is_some() && !dataset_states.contains_key(&(meta.namespace.clone(), last.name.clone()));
-            last.at.elapsed() < if is_lost { RETRY } else { REREGISTER_INTERVAL }
+                runtime.is_some() && !dataset_states.contains_key(&(meta.namespace.clone(), registration.name.clone()));
+            registration.at.elapsed() < if is_lost { RETRY } else { REREGISTER_INTERVAL }
         };
         let registered_name = |registrations: &HashMap<NamespacedName, LastRegistration>| {
-            let current = registrations.get(&named).filter(|last| last.offer == offer && is_fresh(last));
-            current.map(|last| last.name.clone())
+            let current = registrations
+                .get(&dataset_key)
+                .filter(|registration| registration.offer == offer && is_fresh(registration));
+            current.map(|registration| registration.name.clone())
         };
         if let Some(name) = registered_name(&self.registrations()) {
             return Ok(name);
         }
         let _guard = self.registration_lock.read().await;
         let name = self.agent.offer(&offer).await?;
-        self.registrations().insert(named, LastRegistration { offer, name: name.clone(), at: Instant::now() });
+        self.registrations().insert(dataset_key, LastRegistration { offer, name: name.clone(), at: Instant::now() });
         Ok(name)
     }
 
@@ -165,7 +167,7 @@ impl Context {
         // existing Fluid installation serves.
         match shared::refers_to(&dataset) {
             Some(_) if self.service == Service::Fluids => return Ok(Action::await_change()),
-            Some(other) => return self.show(object, &dataset, other).await,
+            Some(referenced_dataset) => return self.show(object, &dataset, referenced_dataset).await,
             None if self.service == Service::Fluids => return Ok(self.register_fluid_dataset(&dataset).await),
             None => {}
         }
@@ -177,71 +179,74 @@ impl Context {
         for (kind, runtime) in self.runtimes_named(&meta.namespace, &meta.name) {
             self.set_owner(kind, &runtime, &meta.name).await;
         }
-        let served_by = self.runtime(&meta.namespace, &meta.name);
+        let runtime_object = self.runtime(&meta.namespace, &meta.name);
         if dataset.spec.owner.is_none() && !is_from_hub(&dataset) {
-            dataset.spec.owner =
-                served_by.as_ref().and_then(|(_, runtime)| RunAs::deserialize(&runtime.data["spec"]["runAs"]).ok());
+            dataset.spec.owner = runtime_object
+                .as_ref()
+                .and_then(|(_, runtime)| RunAs::deserialize(&runtime.data["spec"]["runAs"]).ok());
         }
         // A failure here is returned only at the end, so that the claim and the statuses are still updated.
-        let exporter = self.reconcile_pvc_exporter(&dataset).await;
+        let exporter_result = self.reconcile_pvc_exporter(&dataset).await;
         // Choose the cache engine, and add it to the runtime that is registered with the hub.
-        let Some(choice) = &self.choose_engine(&dataset, served_by.as_ref()) else { return Ok(Action::requeue(RETRY)) };
-        show_as_profile_would(&mut dataset, served_by.as_ref().map(|(kind, _)| kind.kind.as_str()), choice);
+        let Some(choice) = &self.choose_engine(&dataset, runtime_object.as_ref()) else {
+            return Ok(Action::requeue(RETRY));
+        };
+        show_as_profile_would(&mut dataset, runtime_object.as_ref().map(|(kind, _)| kind.kind.as_str()), choice);
         let meta = &dataset.metadata;
-        let mut bound = served_by.as_ref().map(|(kind, object)| runtime::bound(&kind.kind, object));
-        if let (Some(bound), Choice::External(engine)) = (&mut bound, choice) {
-            bound.engine = Some(engine.name.clone());
-            bound.settings = Some(engine.settings.clone());
+        let mut bound_runtime = runtime_object.as_ref().map(|(kind, object)| runtime::bound(&kind.kind, object));
+        if let (Some(bound_runtime), Choice::External(engine)) = (&mut bound_runtime, choice) {
+            bound_runtime.engine = Some(engine.name.clone());
+            bound_runtime.settings = Some(engine.settings.clone());
         }
-        let runtime = bound.as_ref();
+        let runtime = bound_runtime.as_ref();
         // A Dataset that the hub placed here is already known there, under the same name.
-        let known_as =
+        let hub_name =
             if is_from_hub(&dataset) { Ok(meta.name.clone()) } else { self.register_with_hub(&dataset, runtime).await };
         let dataset_states = self.dataset_states();
         let dataset_state =
-            known_as.as_ref().ok().and_then(|name| dataset_states.get(&(meta.namespace.clone(), name.clone())));
+            hub_name.as_ref().ok().and_then(|name| dataset_states.get(&(meta.namespace.clone(), name.clone())));
         // While the true state is unknown, leave a bound Dataset's claim and status as they are.
-        if (runtime.is_some() || is_from_hub(&dataset)) && self.stays_bound(&dataset, &known_as, dataset_state) {
-            return exporter.map(|_| Action::requeue(RETRY));
+        if (runtime.is_some() || is_from_hub(&dataset)) && self.stays_bound(&dataset, &hub_name, dataset_state) {
+            return exporter_result.map(|_| Action::requeue(RETRY));
         }
         // Gather the inputs of the pure planning functions, and reconcile the claim.
-        let obstacle = exporter.as_ref().ok().cloned().flatten();
+        let obstacle = exporter_result.as_ref().ok().cloned().flatten();
         let surroundings =
             self.surroundings(&dataset, dataset_state, &dataset_states, runtime.is_some(), obstacle).await?;
         let referrers = self.referenced_by(&meta.namespace, &meta.name);
         let now = now();
-        let served = referrers.iter().filter(|referrer| referrer.is_served).map(|referrer| &referrer.name);
-        let referencing_datasets: Vec<String> = served.map(|(namespace, name)| format!("{namespace}/{name}")).collect();
-        let known = known_as.as_deref();
+        let served_names = referrers.iter().filter(|referrer| referrer.is_served).map(|referrer| &referrer.name);
+        let referencing_datasets: Vec<String> =
+            served_names.map(|(namespace, name)| format!("{namespace}/{name}")).collect();
         let referencing_datasets = referencing_datasets.as_slice();
         let inputs = Inputs {
             dataset: &dataset,
             runtime,
             choice,
-            known_as: known,
+            known_as: hub_name.as_deref(),
             dataset_state,
             referencing_datasets,
             binding: &Binding::Pending,
             surroundings: &surroundings,
             now,
         };
-        let (binding, mut again) = self.reconcile_claim(&inputs).await?;
+        let (binding, mut requeue_delay) = self.reconcile_claim(&inputs).await?;
         // Pods and other people's claims are not watched, so poll to notice when an exporter must release its claims.
         if claims::needs_exporter(&dataset) {
-            again = again.min(RETRY);
+            requeue_delay = requeue_delay.min(RETRY);
         }
         // Write the statuses. A new Dataset's first status is deferred while it would only say "waiting".
         let inputs = Inputs { binding: &binding, ..inputs };
         if let Some(pause) = inputs.status_delay(self.record_progress(&inputs)) {
-            return Ok(Action::requeue(pause.min(again)));
+            return Ok(Action::requeue(pause.min(requeue_delay)));
         }
-        self.write_statuses(object, &inputs, served_by.as_ref()).await?;
+        self.write_statuses(object, &inputs, runtime_object.as_ref()).await?;
         // The Datasets that refer to this one derive their status from it.
         for referrer in &referrers {
             self.wake(&referrer.name).await;
         }
-        exporter?;
-        Ok(Action::requeue(again))
+        exporter_result?;
+        Ok(Action::requeue(requeue_delay))
     }
 
     /// Gathers the problems around a Dataset that its status reports: a failing exporter pod, a read-only claim, and a
@@ -445,25 +450,25 @@ impl Context {
         let uid = object.uid().unwrap_or_default();
         let status = serde_json::to_value(status)?;
         let status = with_readiness(&kind.kind, object, status);
-        let recent = self.recently_written(&uid);
-        if recent.as_ref() == Some(&status) {
+        let recent_status = self.recently_written(&uid);
+        if recent_status.as_ref() == Some(&status) {
             return Ok(());
         }
         // Record the event first, so that it exists once the status is visible.
-        self.record_status(kind, object, recent.as_ref().unwrap_or(&object.data["status"]), &status).await;
+        self.record_status(kind, object, recent_status.as_ref().unwrap_or(&object.data["status"]), &status).await;
         let objects = Api::<DynamicObject>::namespaced_with(self.client.clone(), &namespace, kind);
-        let reported = json!({
+        let patch_body = json!({
             "apiVersion": kind.api_version, "kind": kind.kind,
             "metadata": { "namespace": namespace, "name": name }, "status": status,
         });
-        let mut written = objects.patch_status(&name, &apply_params(), &Patch::<Value>::Apply(reported)).await;
+        let mut patch_result = objects.patch_status(&name, &apply_params(), &Patch::<Value>::Apply(patch_body)).await;
         // Fluid's own CRDs lack some fields of Fluvial's statuses. A server-side apply fails on such fields, whereas a
         // merge patch drops them.
-        if matches!(&written, Err(kube::Error::Api(status)) if status.message.contains("not declared in schema")) {
+        if matches!(&patch_result, Err(kube::Error::Api(status)) if status.message.contains("not declared in schema")) {
             let merge = Patch::Merge(json!({ "status": merge_patch(&object.data["status"], &status) }));
-            written = objects.patch_status(&name, &PatchParams::default(), &merge).await;
+            patch_result = objects.patch_status(&name, &PatchParams::default(), &merge).await;
         }
-        match written {
+        match patch_result {
             // The object was deleted meanwhile, so there is no status to write.
             Err(kube::Error::Api(status)) if status.code == 404 => return Ok(()),
             result => result.map_err(Error::api("write the status"))?,
@@ -512,12 +517,12 @@ pub(crate) async fn run(
     let mut controller = Controller::for_stream_with(triggers.datasets, context.datasets.store(), kind.clone())
         .with_config(Config::default().concurrency(CONCURRENCY))
         .reconcile_on(changes);
-    for (runtime, touched) in triggers.runtimes {
+    for (runtime, runtime_changes) in triggers.runtimes {
         let kind = kind.clone();
-        let same_name = move |object: DynamicObject| {
+        let dataset_of_same_name = move |object: DynamicObject| {
             object.namespace().map(|namespace| reference(&kind, &namespace, &object.name_any()))
         };
-        controller = controller.watches_stream_with(touched, same_name, runtime);
+        controller = controller.watches_stream_with(runtime_changes, dataset_of_same_name, runtime);
     }
     let kind_for_volumes = kind.clone();
     let kind_for_claims = kind;

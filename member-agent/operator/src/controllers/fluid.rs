@@ -49,10 +49,11 @@ pub async fn release(objects: &Api<DynamicObject>, object: &DynamicObject) -> ku
 pub(crate) async fn release_finalizers(context: Arc<Context>) {
     while context.datasets.wait_for_sync().await {
         let runtimes = context.runtimes.iter().map(|(_, runtimes)| runtimes);
-        let all =
+        let all_objects =
             runtimes.chain([&context.datasets]).chain(context.operations.all()).flat_map(|informer| informer.state());
-        let held: Vec<_> = all.filter(|object| object.finalizers().iter().any(|name| is_finalizer(name))).collect();
-        for object in held {
+        let objects_with_finalizer: Vec<_> =
+            all_objects.filter(|object| object.finalizers().iter().any(|name| is_finalizer(name))).collect();
+        for object in objects_with_finalizer {
             let Some(Ok(kind)) = object.types.as_ref().map(GroupVersionKind::try_from) else { continue };
             let kind = ApiResource::from_gvk(&kind);
             let namespace = object.namespace().unwrap_or_default();

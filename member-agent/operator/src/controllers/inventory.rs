@@ -45,25 +45,29 @@ pub(crate) async fn follow(context: Arc<Context>) {
     let mut engines = context.agent.engines();
     loop {
         let started = Instant::now();
-        let before = context.dataset_states();
-        let now = context.agent.dataset_states().map(Arc::new);
+        let previous_states = context.dataset_states();
+        let latest_states = context.agent.dataset_states().map(Arc::new);
         // The first contact with a hub is a change even if nothing is assigned.
-        let is_first_contact = now.is_some() != context.dataset_states.borrow().is_some();
-        let current = now.clone().unwrap_or_default();
-        let changed = current.keys().chain(before.keys()).filter(|name| current.get(*name) != before.get(*name));
-        let changed: BTreeSet<&NamespacedName> = changed.collect();
-        if is_first_contact || !changed.is_empty() {
-            context.dataset_states.send_replace(now);
+        let is_first_contact = latest_states.is_some() != context.dataset_states.borrow().is_some();
+        let current_states = latest_states.clone().unwrap_or_default();
+        let changed_names = current_states
+            .keys()
+            .chain(previous_states.keys())
+            .filter(|name| current_states.get(*name) != previous_states.get(*name));
+        let changed_names: BTreeSet<&NamespacedName> = changed_names.collect();
+        if is_first_contact || !changed_names.is_empty() {
+            context.dataset_states.send_replace(latest_states);
             context.claims_changed.notify_one();
         }
         let pause = debounce(started, DEBOUNCE);
-        if !changed.is_empty() {
+        if !changed_names.is_empty() {
             let local_names = context.called();
-            for name in changed {
+            for name in changed_names {
                 context.wake(local_names.get(name).unwrap_or(name)).await;
             }
         }
-        if std::mem::replace(&mut engines, context.agent.engines()) != engines {
+        let previous_engines = std::mem::replace(&mut engines, context.agent.engines());
+        if engines != previous_engines {
             for dataset in context.datasets.state() {
                 context.wake(&named(&dataset)).await;
             }
@@ -87,12 +91,12 @@ pub(crate) async fn keep(context: Arc<Context>) {
         }
     }
     // The inventory that the hub is known to have. `None` makes the next pass send the full list again.
-    let mut reported = None;
+    let mut reported_inventory = None;
     let mut dataset_states = context.dataset_states.subscribe();
     loop {
         let started = Instant::now();
         dataset_states.borrow_and_update();
-        if let Err(error) = sync_once(&context, &mut reported).await {
+        if let Err(error) = sync_once(&context, &mut reported_inventory).await {
             tracing::warn!(
                 error = &error as &dyn std::error::Error,
                 "failed to compare hub and cluster; trying again soon"
@@ -100,13 +104,13 @@ pub(crate) async fn keep(context: Arc<Context>) {
         }
         let pause = debounce(started, DEBOUNCE);
         // Check again sooner if the hub was not reached, or if a Dataset could not be created.
-        let recheck = if reported.is_some() { RESYNC_INTERVAL } else { RETRY };
+        let recheck_delay = if reported_inventory.is_some() { RESYNC_INTERVAL } else { RETRY };
         let has_uncreated = !context.uncreated.locked().is_empty();
-        let recheck = if has_uncreated { recheck.min(CREATE_RETRY.max(pause)) } else { recheck };
+        let recheck_delay = if has_uncreated { recheck_delay.min(CREATE_RETRY.max(pause)) } else { recheck_delay };
         tokio::select! {
             // The context owns the sender, so the channel cannot close.
             Ok(()) = dataset_states.changed() => tokio::time::sleep(pause).await,
-            () = tokio::time::sleep(recheck) => reported = None,
+            () = tokio::time::sleep(recheck_delay) => reported_inventory = None,
             () = wait_for_deletion(&context) => {}
         }
     }
@@ -114,14 +118,14 @@ pub(crate) async fn keep(context: Arc<Context>) {
 
 /// Waits until a current Dataset or operation is deleted or replaced.
 async fn wait_for_deletion(context: &Context) {
-    let uids = || {
-        let all = context.datasets.state().into_iter().chain(operations_of(context));
-        all.filter_map(|object| object.uid()).collect::<BTreeSet<_>>()
+    let current_uids = || {
+        let objects = context.datasets.state().into_iter().chain(operations_of(context));
+        objects.filter_map(|object| object.uid()).collect::<BTreeSet<_>>()
     };
-    let before = uids();
+    let initial_uids = current_uids();
     loop {
         let started = Instant::now();
-        if !before.is_subset(&uids()) {
+        if !initial_uids.is_subset(&current_uids()) {
             return;
         }
         tokio::time::sleep(debounce(started, DEBOUNCE)).await;
@@ -145,32 +149,32 @@ async fn sync_once(context: &Context, reported: &mut Option<Inventory>) -> Resul
     }
     clear_volumes(context).await?;
     let Some(dataset_states) = context.dataset_states.borrow().clone() else { return Ok(()) };
-    let existing: HashMap<NamespacedName, Arc<DynamicObject>> = {
-        let all = context.datasets.state();
-        all.into_iter().map(|object| (named(&object), object)).collect()
+    let local_datasets: HashMap<NamespacedName, Arc<DynamicObject>> = {
+        let objects = context.datasets.state();
+        objects.into_iter().map(|object| (named(&object), object)).collect()
     };
     // Create a Dataset for each dataset that the hub has placed here and that has none yet.
-    let mut uncreated = HashMap::new();
+    let mut creation_problems = HashMap::new();
     for (name, dataset_state) in &*dataset_states {
         if let Some(cache) = dataset_state.cache.as_ref().filter(|cache| !cache.own && !cache.is_all_released())
-            && !existing.contains_key(name)
+            && !local_datasets.contains_key(name)
         {
             let problem = try_to_create(context, name, cache).await?;
-            uncreated.extend(problem.map(|problem| (name.clone(), problem)));
+            creation_problems.extend(problem.map(|problem| (name.clone(), problem)));
         }
     }
-    record_uncreated(context, uncreated);
+    record_uncreated(context, creation_problems);
     // Delete the Datasets that the hub no longer places here.
-    for (name, object) in existing {
-        let placed = dataset_states.get(&name).is_some_and(DatasetState::is_placed_by_hub);
-        if object.labels().contains_key(FROM_HUB) && !placed {
+    for (name, object) in local_datasets {
+        let is_placed = dataset_states.get(&name).is_some_and(DatasetState::is_placed_by_hub);
+        if object.labels().contains_key(FROM_HUB) && !is_placed {
             let (namespace, name) = &name;
             let datasets = Api::<DynamicObject>::namespaced_with(context.client.clone(), namespace, &context.kind);
             let why = "the hub no longer places the dataset in this cluster: its Placement or the dataset was deleted, or a \
                        grant has ended";
             context.record_deletion(namespace, name, why).await;
-            let deleted = delete(&datasets, name, "delete a Dataset that the hub has unassigned").await;
-            skip_refusal(deleted, namespace, name)?;
+            let deletion = delete(&datasets, name, "delete a Dataset that the hub has unassigned").await;
+            skip_refusal(deletion, namespace, name)?;
         }
     }
     Ok(())
@@ -243,8 +247,9 @@ async fn send_inventory(context: &Context, reported: &mut Option<Inventory>) {
 
 /// The sorted Datasets and operations that the cluster registers with the hub.
 fn inventory_of(context: &Context) -> Inventory {
-    let own = |object: &Arc<DynamicObject>| !object.labels().contains_key(FROM_HUB);
-    let mut names: Vec<NamespacedName> = context.datasets.state().iter().filter(|o| own(o)).map(|o| named(o)).collect();
+    let is_local = |object: &Arc<DynamicObject>| !object.labels().contains_key(FROM_HUB);
+    let mut names: Vec<NamespacedName> =
+        context.datasets.state().iter().filter(|dataset| is_local(dataset)).map(|dataset| named(dataset)).collect();
     names.sort_unstable();
     let mut operations: Vec<NamespacedName> =
         operations_of(context).iter().map(|object| context.on_hub(object)).collect();
@@ -282,7 +287,7 @@ async fn create_local_dataset(
     if !mounts.is_empty() {
         spec["mounts"] = mounts.into();
     }
-    let desired = json!({
+    let manifest = json!({
         "apiVersion": context.kind.api_version, "kind": context.kind.kind,
         "metadata": {
             "namespace": namespace, "name": name, "labels": { MANAGED_BY: MANAGER, FROM_HUB: "true" },
@@ -290,6 +295,6 @@ async fn create_local_dataset(
         "spec": spec,
     });
     let datasets = Api::<DynamicObject>::namespaced_with(client.clone(), namespace, &context.kind);
-    let applied = datasets.patch(name, &apply_params(), &Patch::Apply(desired)).await;
-    applied.map(drop).map_err(Error::api("create a Dataset on behalf of the hub"))
+    let result = datasets.patch(name, &apply_params(), &Patch::Apply(manifest)).await;
+    result.map(drop).map_err(Error::api("create a Dataset on behalf of the hub"))
 }

@@ -43,17 +43,8 @@ pub fn leave(client: &Client, service: Service) -> BoxFuture<'_, Result<Remainin
             return Ok(RemainingObjects::default());
         }
         webhook::forget(client).await?;
-        // Delete all of Fluvial's Jobs explicitly. A Job of a user's own DataProcess would otherwise stay, because that
-        // DataProcess is not deleted.
-        let all_jobs = Api::<Job>::all(client.clone());
-        let ours = ListParams::default().labels(&format!("{MANAGED_BY}={MANAGER}"));
-        for job in all_jobs.list(&ours).await.map_err(Error::api("list Jobs"))?.items {
-            let namespace_jobs = Api::<Job>::namespaced(client.clone(), &job.namespace().unwrap_or_default());
-            match namespace_jobs.delete(&job.name_any(), &DeleteParams::background()).await {
-                Err(kube::Error::Api(status)) if status.code == 404 => {}
-                gone => drop(gone.map_err(Error::api("delete the Job of a DataProcess"))?),
-            }
-        }
+        let managed_by_fluvial = ListParams::default().labels(&format!("{MANAGED_BY}={MANAGER}"));
+        delete_jobs(client, &managed_by_fluvial).await?;
         // Remove the owner references with which the operator tied operations and runtimes to their Datasets.
         for info in
             [&DataLoad::INFO, &DataMigrate::INFO, &DataBackup::INFO, &DataProcess::INFO].into_iter().chain(RUNTIMES)
@@ -70,20 +61,34 @@ pub fn leave(client: &Client, service: Service) -> BoxFuture<'_, Result<Remainin
         }
         // Delete the claims and volumes. Those that pods use stay until the pods exit, and are counted.
         let all_claims = Api::<PersistentVolumeClaim>::all(client.clone());
-        let claims = all_claims.list(&ours).await.map_err(Error::api("list claims"))?.items;
+        let claims = all_claims.list(&managed_by_fluvial).await.map_err(Error::api("list claims"))?.items;
         for claim in claims.iter().filter(|claim| claim.metadata.deletion_timestamp.is_none()) {
             let namespace_claims =
                 Api::<PersistentVolumeClaim>::namespaced(client.clone(), &claim.namespace().unwrap_or_default());
             delete(&namespace_claims, &claim.name_any(), "delete a claim").await?;
         }
         let all_volumes = Api::<PersistentVolume>::all(client.clone());
-        let volumes = all_volumes.list(&ours).await.map_err(Error::api("list volumes"))?.items;
+        let volumes = all_volumes.list(&managed_by_fluvial).await.map_err(Error::api("list volumes"))?.items;
         for volume in volumes.iter().filter(|volume| volume.metadata.deletion_timestamp.is_none()) {
             delete(&all_volumes, &volume.name_any(), "delete a volume").await?;
         }
         Ok(RemainingObjects { in_use: claims.len() + volumes.len() })
     }
     .boxed()
+}
+
+/// Deletes the Jobs that `selector` matches, in all namespaces. A Job of a user's own DataProcess would otherwise stay,
+/// because that DataProcess is not deleted.
+async fn delete_jobs(client: &Client, selector: &ListParams) -> Result<(), Error> {
+    let all_jobs = Api::<Job>::all(client.clone());
+    for job in all_jobs.list(selector).await.map_err(Error::api("list Jobs"))?.items {
+        let namespace_jobs = Api::<Job>::namespaced(client.clone(), &job.namespace().unwrap_or_default());
+        match namespace_jobs.delete(&job.name_any(), &DeleteParams::background()).await {
+            Err(kube::Error::Api(status)) if status.code == 404 => {}
+            deletion => drop(deletion.map_err(Error::api("delete the Job of a DataProcess"))?),
+        }
+    }
+    Ok(())
 }
 
 /// Deletes the objects of a kind that Fluvial created and, if `clear_status` is set, clears the status of the others.

@@ -50,17 +50,18 @@ impl Context {
             dataset.metadata.deletion_timestamp.is_none() && !dataset.labels().contains_key(FROM_HUB)
         });
         let Some(dataset) = dataset else { return };
-        let patched = async {
+        let adoption = async {
             // The informer cache may still show a deleted Dataset, and Kubernetes would delete whatever that Dataset
             // owns. So ask the API server, unless the Dataset was created at about the same time as the object, or
             // later. That exception saves a request.
-            let created = |object: &DynamicObject| object.creation_timestamp().map_or(0, |time| time.0.as_second());
-            if created(object) > created(&dataset) + 1 && !self.still_exists(&dataset).await? {
+            let creation_second =
+                |object: &DynamicObject| object.creation_timestamp().map_or(0, |time| time.0.as_second());
+            if creation_second(object) > creation_second(&dataset) + 1 && !self.still_exists(&dataset).await? {
                 return Ok(());
             }
             set_owner(&self.client, kind, object, dataset.owner_ref(&self.kind)).await
         };
-        if let Err(error) = patched.await {
+        if let Err(error) = adoption.await {
             self.record_error(kind, object, &error).await;
         }
     }

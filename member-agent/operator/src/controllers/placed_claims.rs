@@ -43,20 +43,20 @@ pub(crate) async fn report(context: Arc<Context>) {
         let started = Instant::now();
         let finder = ClaimFinder::new(&context);
         let states = context.dataset_states();
-        let mut used = UsedClaims::default();
-        let mut by_cache = HashMap::new();
+        let mut used_claims = UsedClaims::default();
+        let mut claims_by_cache = HashMap::new();
         let mut awaits_pods = false;
         for cache in states.values().filter_map(|state| state.cache.as_ref()) {
-            let unused = used.unused(&context, cache).await;
+            let unused_versions = used_claims.unused(&context, cache).await;
             // Pods are not watched, so poll while they still use a version that the hub has released.
-            awaits_pods |= unused != cache.released_claims();
+            awaits_pods |= unused_versions != cache.released_claims();
             let rescan_requested = finder.rescan_requested(cache).unwrap_or_default();
-            by_cache.insert(
+            claims_by_cache.insert(
                 cache.dataset.cache_id(),
-                CacheClaims { states: finder.states(cache), unused, rescan_requested },
+                CacheClaims { states: finder.states(cache), unused: unused_versions, rescan_requested },
             );
         }
-        context.agent.record_claims(by_cache);
+        context.agent.record_claims(claims_by_cache);
         tokio::time::sleep(debounce(started, DEBOUNCE)).await;
         tokio::select! {
             () = context.claims_changed.notified() => {}
@@ -136,8 +136,8 @@ impl<'a> ClaimFinder<'a> {
         let Some(version) = version else {
             return if self.shows(name, cache, None) { Ok(name.clone()) } else { Err(self.why_no_claim(cache, name)) };
         };
-        let awaited = || pending(format!("waiting for the claim of {name}@{version}"));
-        let number = cache.version(version).ok_or_else(awaited)?.number;
+        let waiting_problem = || pending(format!("waiting for the claim of {name}@{version}"));
+        let number = cache.version(version).ok_or_else(waiting_problem)?.number;
         // A version's claim is named after the reference, or after the number if that would be an invalid name.
         let mut claim = claim_name(name, version);
         if NameRule::Dns1123Subdomain.problem(&claim).is_some() {
@@ -155,7 +155,7 @@ impl<'a> ClaimFinder<'a> {
             return Err(problem);
         }
         // Otherwise the cause is in the version's own Dataset, or a user's Dataset has taken its name.
-        let owner = self.dataset(namespace, &claim).ok_or_else(awaited)?;
+        let owner = self.dataset(namespace, &claim).ok_or_else(waiting_problem)?;
         if owner.metadata.labels.contains_key(VERSION_CLAIM) {
             Err(from_status(&owner))
         } else {

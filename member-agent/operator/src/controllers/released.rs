@@ -28,9 +28,9 @@ impl UsedClaims {
         let dataset = format!("{}/{}", cache.dataset.namespace, cache.dataset.name);
         for volume in context.volumes.state() {
             let Some(csi) = volume.spec.as_ref().and_then(|spec| spec.csi.as_ref()) else { continue };
-            let (shown, reference) = split_reference(dataset_of(&csi.volume_handle));
+            let (shown_dataset, reference) = split_reference(dataset_of(&csi.volume_handle));
             let Some((namespace, claim)) = claimed_by(&volume) else { continue };
-            if shown != dataset || !self.may_be_used(context, namespace, claim).await {
+            if shown_dataset != dataset || !self.may_be_used(context, namespace, claim).await {
                 continue;
             }
             match reference.map(str::parse::<u64>) {
@@ -47,10 +47,10 @@ impl UsedClaims {
     /// Whether an unfinished pod names the claim, or the pods cannot be listed. Each namespace is listed only once.
     async fn may_be_used(&mut self, context: &Context, namespace: &str, claim: &str) -> bool {
         if !self.0.contains_key(namespace) {
-            let listed = named_claims::list(&context.client, namespace, Pods::Unfinished).await;
-            let listed = listed.inspect_err(|error| tracing::warn!(namespace, "{}", chain(error)));
-            self.0.insert(namespace.to_owned(), listed.ok());
+            let listing = named_claims::list(&context.client, namespace, Pods::Unfinished).await;
+            let listing = listing.inspect_err(|error| tracing::warn!(namespace, "{}", chain(error)));
+            self.0.insert(namespace.to_owned(), listing.ok());
         }
-        self.0.get(namespace).and_then(Option::as_ref).is_none_or(|used| used.contains(claim))
+        self.0.get(namespace).and_then(Option::as_ref).is_none_or(|used_claims| used_claims.contains(claim))
     }
 }

@@ -131,18 +131,18 @@ fn not_bound((namespace, name): &NamespacedName) -> Refused {
 
 /// Computes the status of a reference Dataset.
 ///
-/// `shown` is the status of the dataset or version that it refers to, which is copied, or the reason why the reference
-/// is not served. `notice` is a warning about the referenced version.
+/// `source_status` is the status of the dataset or version that it refers to, which is copied, or the reason why the
+/// reference is not served. `notice` is a warning about the referenced version.
 fn status(
     dataset: &Dataset,
-    shown: Result<&DatasetStatus, Refused>,
+    source_status: Result<&DatasetStatus, Refused>,
     binding: &Binding,
     notice: Option<Notice>,
     now: Timestamp,
 ) -> DatasetStatus {
-    let before = dataset.status.clone().unwrap_or_default();
+    let previous_status = dataset.status.clone().unwrap_or_default();
     let generation = dataset.metadata.generation;
-    let (mut status, condition) = match shown {
+    let (mut status, condition) = match source_status {
         Ok(source) => {
             let claim = &dataset.metadata.name;
             let readiness = binding.claim_blocker(claim).unwrap_or_else(|| match dataset::reason(source) {
@@ -175,7 +175,7 @@ fn status(
             (status, Readiness::new(phase, reason, message).into_condition(generation, now))
         }
     };
-    status.conditions = before.conditions;
+    status.conditions = previous_status.conditions;
     set_condition(&mut status.conditions, condition);
     status.mounts.clone_from(&dataset.spec.mounts);
     status.observed_generation = generation;
@@ -184,66 +184,70 @@ fn status(
 }
 
 impl Context {
-    /// Reconciles a Dataset that refers to the Dataset `of`: binds its claim to the source's cache or removes the
-    /// claim, and writes its status.
+    /// Reconciles a Dataset that refers to the Dataset `source_key`: binds its claim to the source's cache or removes
+    /// the claim, and writes its status.
     pub(crate) async fn show(
         &self,
         object: &DynamicObject,
         dataset: &Dataset,
-        of: Result<NamespacedName, Refused>,
+        source_key: Result<NamespacedName, Refused>,
     ) -> Result<Action, Error> {
         let meta = &dataset.metadata;
-        let source = match &of {
+        let source = match &source_key {
             Ok((namespace, name)) => self.datasets.get(&reference(&self.kind, namespace, name)),
             Err(_) => None,
         };
         let source = source.map(|source| read(&source)).transpose()?;
-        if let (Ok(of), Some(source)) = (&of, &source)
+        if let (Ok(source_key), Some(source)) = (&source_key, &source)
             && is_served(dataset)
             && is_shared(source, &meta.namespace)
-            && (awaits_hub(source, self.hub_name_of(&of.0, &of.1).is_some()) || self.awaits_versions(dataset, of))
+            && (awaits_hub(source, self.hub_name_of(&source_key.0, &source_key.1).is_some())
+                || self.awaits_versions(dataset, source_key))
         {
             // The source is only waiting for the hub, so keep the claim, which pods may be using. The source's next
             // reconcile triggers this reference again.
-            let reference = DatasetReference { of: of.clone(), is_served: true };
+            let reference = DatasetReference { of: source_key.clone(), is_served: true };
             self.record_reference((meta.namespace.clone(), meta.name.clone()), reference).await;
             return Ok(Action::requeue(RETRY));
         }
         // Find the status to copy and the volume handle. An outer error means that the reference gets no claim. An
         // inner error means that the version is not in the cluster, and the claim is kept.
-        let shown = of.as_ref().map_err(Clone::clone).and_then(|of| {
-            let (source_namespace, source_name) = of;
-            let status = source_status(source.as_ref(), of, &meta.namespace)?;
-            let known_as = self.hub_name_of(source_namespace, source_name).ok_or_else(|| not_bound(of))?;
-            let (status, known_as) = match version_of(dataset) {
+        let status_and_handle = source_key.as_ref().map_err(Clone::clone).and_then(|source_key| {
+            let (source_namespace, source_name) = source_key;
+            let status = source_status(source.as_ref(), source_key, &meta.namespace)?;
+            let hub_name = self.hub_name_of(source_namespace, source_name).ok_or_else(|| not_bound(source_key))?;
+            let (status, hub_name) = match version_of(dataset) {
                 Some(version) => (
-                    self.version_status(status, &(source_namespace.clone(), known_as.clone()), version),
-                    format!("{known_as}@{version}"),
+                    self.version_status(status, &(source_namespace.clone(), hub_name.clone()), version),
+                    format!("{hub_name}@{version}"),
                 ),
-                None => (Ok(status.clone()), known_as),
+                None => (Ok(status.clone()), hub_name),
             };
             // Make the handle unique to this reference. The kubelet treats two volumes with the same handle as one, so
             // a pod with both would never start.
-            Ok((status, format!("{source_namespace}/{known_as}#{}/{}", meta.namespace, meta.name)))
+            Ok((status, format!("{source_namespace}/{hub_name}#{}/{}", meta.namespace, meta.name)))
         });
         // Bind, keep or remove the claim, and then write the status.
-        let is_served = shown.is_ok();
-        let binding = match (&shown, &source) {
+        let is_served = status_and_handle.is_ok();
+        let binding = match (&status_and_handle, &source) {
             (Ok((_, handle)), _) => self.serve(dataset, handle).await?,
             (Err((SOURCE_NOT_BOUND, _)), Some(source)) if self.keeps_claim(dataset, source).await? => Binding::Pending,
             (Err((_, why)), _) => self.unbind(dataset, why).await.map(|()| Binding::Terminating)?,
         };
-        let shown = shown.and_then(|(status, _)| status);
-        let notice = of.as_ref().ok().and_then(|of| self.notice_for(dataset, of));
-        let status = status(dataset, shown.as_ref().map_err(Clone::clone), &binding, notice, now());
+        let shown_status = status_and_handle.and_then(|(status, _)| status);
+        let notice = source_key.as_ref().ok().and_then(|source_key| self.notice_for(dataset, source_key));
+        let status = status(dataset, shown_status.as_ref().map_err(Clone::clone), &binding, notice, now());
         if dataset.status.as_ref() != Some(&status) {
             self.write_status(&self.kind, object, &status).await?;
         } else {
             self.add_readiness(&self.kind, object).await?;
         }
-        if let Ok(of) = of {
-            self.record_reference((meta.namespace.clone(), meta.name.clone()), DatasetReference { of, is_served })
-                .await;
+        if let Ok(source_key) = source_key {
+            self.record_reference(
+                (meta.namespace.clone(), meta.name.clone()),
+                DatasetReference { of: source_key, is_served },
+            )
+            .await;
         }
         Ok(Action::requeue(check_again(&binding).min(RESYNC_INTERVAL)))
     }
@@ -255,24 +259,26 @@ impl Context {
         let states = self.dataset_states();
         let state = states.get(&(namespace.clone(), self.hub_name_of(namespace, name)?))?;
         let cache = state.cache.as_ref()?;
-        if let Some(read) = state.cache_report.as_ref().and_then(|report| report.failed_read.as_deref())
-            && cache.version(version).is_some_and(|shown| shown.root == read.root || shown.aliases.contains(&read.root))
+        if let Some(failed_read) = state.cache_report.as_ref().and_then(|report| report.failed_read.as_deref())
+            && cache
+                .version(version)
+                .is_some_and(|shown| shown.root == failed_read.root || shown.aliases.contains(&failed_read.root))
         {
-            return Some(Notice { reason: Reason::ReadsFailing, message: dataset::describe_failed_read(read) });
+            return Some(Notice { reason: Reason::ReadsFailing, message: dataset::describe_failed_read(failed_read) });
         }
         // The Dataset that Fluvial creates for a tag is named `NAME.TAG`, but its mount names the version by number. So
         // take the tag from the name.
-        let of_claim = dataset.metadata.name.strip_prefix(name.as_str()).and_then(|rest| rest.strip_prefix('.'));
-        let reference = of_claim.filter(|_| dataset.metadata.labels.contains_key(VERSION_CLAIM)).unwrap_or(version);
+        let tag_in_name = dataset.metadata.name.strip_prefix(name.as_str()).and_then(|rest| rest.strip_prefix('.'));
+        let reference = tag_in_name.filter(|_| dataset.metadata.labels.contains_key(VERSION_CLAIM)).unwrap_or(version);
         if let Some(notice) = cache.notices.get(reference) {
             return Some(notice.clone());
         }
-        let shown = cache.version(version)?.number;
+        let shown_number = cache.version(version)?.number;
         cache.version(reference).is_none_or(|placed| placed.released).then(|| Notice {
             reason: Reason::NotPlaced,
             message: format!(
-                "no Placement asks for {name}@{reference} any more: the claim shows version {shown} until the pods that \
-                 use it have ended"
+                "no Placement asks for {name}@{reference} any more: the claim shows version {shown_number} until the \
+                 pods that use it have ended"
             ),
         })
     }

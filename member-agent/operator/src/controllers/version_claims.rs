@@ -66,27 +66,27 @@ fn log_failure(outcome: Result<(), Error>) {
 /// Lists the reference Datasets that should exist for the versions placed in this cluster. Maps each one's namespace
 /// and name to its mount point, `dataset://NAMESPACE/NAME@NUMBER`.
 fn wanted(context: &Context) -> BTreeMap<NamespacedName, String> {
-    let mut wanted = BTreeMap::new();
+    let mut mount_points = BTreeMap::new();
     let mut local_names = None;
-    for (on_hub, state) in &*context.dataset_states() {
+    for (hub_key, state) in &*context.dataset_states() {
         for version in state.cache.iter().flat_map(|cache| &cache.versions).filter(|version| !version.released) {
-            let (namespace, name) = local_names.get_or_insert_with(|| context.called()).get(on_hub).unwrap_or(on_hub);
+            let (namespace, name) = local_names.get_or_insert_with(|| context.called()).get(hub_key).unwrap_or(hub_key);
             // Skip the version if its Dataset's name belongs to a different dataset in this cluster, whose version of
             // the same number has other files. If the name is not resolved yet, skip it only if the hub placed the
             // dataset.
-            let is_same = context.hub_name_of(namespace, name).map(|known_as| known_as == on_hub.1);
-            if !is_same.unwrap_or(!state.is_placed_by_hub()) {
+            let is_same_dataset = context.hub_name_of(namespace, name).map(|hub_name| hub_name == hub_key.1);
+            if !is_same_dataset.unwrap_or(!state.is_placed_by_hub()) {
                 continue;
             }
             let claims = version.references.iter().map(|reference| claim_name(name, reference));
             for claim in claims.filter(|claim| NameRule::Dns1123Subdomain.problem(claim).is_none()) {
-                wanted
+                mount_points
                     .entry((namespace.clone(), claim))
                     .or_insert_with(|| format!("dataset://{namespace}/{name}@{}", version.number));
             }
         }
     }
-    wanted
+    mount_points
 }
 
 /// Creates or updates the reference Dataset of a version. A user's Dataset of the same name is left alone.
@@ -109,19 +109,19 @@ async fn create(context: &Context, (namespace, name): &NamespacedName, mount_poi
 
 /// Deletes the reference Datasets of versions that are no longer wanted, unless a pod still names their claim.
 async fn sweep(context: &Context) -> Result<(), Error> {
-    let wanted = wanted(context);
-    let mut unwanted = BTreeMap::<String, BTreeSet<String>>::new();
+    let wanted_datasets = wanted(context);
+    let mut unwanted_by_namespace = BTreeMap::<String, BTreeSet<String>>::new();
     for object in context.datasets.state().iter().filter(|object| object.labels().contains_key(VERSION_CLAIM)) {
         let key = (object.namespace().unwrap_or_default(), object.name_any());
-        if !wanted.contains_key(&key) {
+        if !wanted_datasets.contains_key(&key) {
             let (namespace, name) = key;
-            unwanted.entry(namespace).or_default().insert(name);
+            unwanted_by_namespace.entry(namespace).or_default().insert(name);
         }
     }
-    for (namespace, names) in unwanted {
-        let named = named_claims::list(&context.client, &namespace, Pods::All).await?;
+    for (namespace, names) in unwanted_by_namespace {
+        let claims_in_use = named_claims::list(&context.client, &namespace, Pods::All).await?;
         let datasets = Api::<DynamicObject>::namespaced_with(context.client.clone(), &namespace, &context.kind);
-        for name in names.into_iter().filter(|name| !named.contains(name)) {
+        for name in names.into_iter().filter(|name| !claims_in_use.contains(name)) {
             let why = "no Placement or job asks for this version any more, and no pod names its claim";
             context.record_deletion(&namespace, &name, why).await;
             delete(&datasets, &name, "delete the Dataset of a version").await?;

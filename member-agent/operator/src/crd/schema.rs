@@ -39,15 +39,15 @@ fn structural(schema: &mut Value) {
     if let Some(default) = fields.remove(DEFAULT) {
         fields.insert("default".into(), default);
     }
-    if let Some(Value::Array(words)) = fields.get_mut("enum") {
-        words.retain(|word| !word.is_null());
+    if let Some(Value::Array(variants)) = fields.get_mut("enum") {
+        variants.retain(|variant| !variant.is_null());
     }
     if fields.get("required").is_some_and(|required| *required == json!([])) {
         fields.remove("required");
     }
     // Kubernetes has only signed integers, so use `int64`, with a maximum for `uint32`.
-    let unsigned = fields.get("format").and_then(Value::as_str).filter(|format| format.starts_with("uint"));
-    if let Some(format) = unsigned {
+    let unsigned_format = fields.get("format").and_then(Value::as_str).filter(|format| format.starts_with("uint"));
+    if let Some(format) = unsigned_format {
         let max = (format == "uint32").then_some(u32::MAX);
         fields.insert("format".into(), json!("int64"));
         if let Some(max) = max {

@@ -39,14 +39,17 @@ impl PodHistory {
         let mut total = 0;
         for NodeReport { node, exits, .. } in &report.nodes {
             let count = exits.as_ref().map_or(0, |exits| exits.count);
-            let new = self.restarts.insert(node.clone(), count).map_or(0, |known| count.saturating_sub(known));
+            let new_count = self
+                .restarts
+                .insert(node.clone(), count)
+                .map_or(0, |previous_count| count.saturating_sub(previous_count));
             if let Some(exits) = exits
-                && new > 0
+                && new_count > 0
             {
                 let dataset = format!("{}/{}", work.dataset.namespace, work.dataset.name);
                 tracing::warn!(dataset, restarts = count, "{}", exits.describe(&work.engine, node));
             }
-            total += new;
+            total += new_count;
         }
         total
     }
@@ -64,7 +67,7 @@ impl PodHistory {
         let is_unexplained =
             |node: &NodeReport| node.problem.as_ref().is_some_and(|problem| !problem.starts_with("pod "));
         self.quotes.retain(|name, _| report.nodes.iter().any(|node| node.node == *name && is_unexplained(node)));
-        let mut has_read = false;
+        let mut has_read_log = false;
         for node in report.nodes.iter_mut().filter(|node| is_unexplained(node)) {
             let role = node
                 .components
@@ -72,15 +75,15 @@ impl PodHistory {
                 .find(|component| !component.ready)
                 .map_or(Role::Master, |component| component.role);
             let Some(pod) = pods.iter().find(|pod| node_of(pod) == node.node && has_role(pod, role)) else { continue };
-            let (at, quote) = self.quotes.entry(node.node.clone()).or_insert_with(|| (Instant::now(), None));
-            if at.elapsed() > QUOTE_INTERVAL && !has_read {
+            let (quoted_at, quote) = self.quotes.entry(node.node.clone()).or_insert_with(|| (Instant::now(), None));
+            if quoted_at.elapsed() > QUOTE_INTERVAL && !has_read_log {
                 let line = tokio::time::timeout(LOG_TIMEOUT, last_log_line(api, pod)).await.ok().flatten();
                 *quote = line.map(|line| {
                     let line: String = redact(line, secrets.iter().copied()).chars().take(MAX_PROBLEM_CHARS).collect();
                     format!("; the last log line of pod {}: {line}", pod.name_any())
                 });
-                *at = Instant::now();
-                has_read = true;
+                *quoted_at = Instant::now();
+                has_read_log = true;
             }
             if let Some((problem, quote)) = node.problem.as_mut().zip(quote.as_ref()) {
                 problem.push_str(quote);

@@ -73,9 +73,9 @@ pub(super) fn plan(
         let mut problems = Vec::new();
         for index in 0..node.components.len() {
             let component = &node.components[index];
-            let existing = pods.iter().find(|pod| node_of(pod) == node.node && has_role(pod, component.role));
+            let existing_pod = pods.iter().find(|pod| node_of(pod) == node.node && has_role(pod, component.role));
             let problem = match renderer.pod(node, component) {
-                Ok(desired) => changes.converge(desired, existing, pods, now),
+                Ok(desired_pod) => changes.converge(desired_pod, existing_pod, pods, now),
                 Err(problem) => Some(problem),
             };
             node.components[index].ready &= problem.is_none();
@@ -94,17 +94,17 @@ impl Changes {
     /// Plans the next step towards the desired pod. Returns why the pod does not serve yet, or `None` if it does.
     fn converge(
         &mut self,
-        desired: Value,
-        existing: Option<&Arc<Pod>>,
-        all: &[Arc<Pod>],
+        desired_pod: Value,
+        existing_pod: Option<&Arc<Pod>>,
+        all_pods: &[Arc<Pod>],
         now: Timestamp,
     ) -> Option<String> {
-        let name = desired["metadata"]["name"].as_str().unwrap_or_default().to_owned();
-        let revision = desired["metadata"]["annotations"][REVISION].as_str();
+        let name = desired_pod["metadata"]["name"].as_str().unwrap_or_default().to_owned();
+        let revision = desired_pod["metadata"]["annotations"][REVISION].as_str();
         let is_current = |pod: &Pod| pod.annotations().get(REVISION).map(String::as_str) == revision;
-        let state = match existing.or_else(|| all.iter().find(|pod| pod.name_any() == name)) {
+        let state = match existing_pod.or_else(|| all_pods.iter().find(|pod| pod.name_any() == name)) {
             None => {
-                self.create.push(desired);
+                self.create.push(desired_pod);
                 "is starting".to_owned()
             }
             Some(pod) if !is_current(pod) || pod.metadata.deletion_timestamp.is_some() => {
@@ -112,8 +112,9 @@ impl Changes {
                 "is being replaced".to_owned()
             }
             Some(pod) => {
-                let is_old_enough =
-                    pod.creation_timestamp().is_none_or(|at| now.as_second() - at.0.as_second() > FAILED_POD_SECONDS);
+                let is_old_enough = pod
+                    .creation_timestamp()
+                    .is_none_or(|created| now.as_second() - created.0.as_second() > FAILED_POD_SECONDS);
                 if has_ended(pod) && is_old_enough {
                     self.delete.push(pod.clone());
                 }
@@ -128,12 +129,12 @@ impl Changes {
 /// Sums the restarts of the containers in a node's pods, and describes the most recent exit, with `secrets` redacted.
 /// `None` if no container has exited.
 fn exits<'a>(pods: impl Iterator<Item = &'a Arc<Pod>>, secrets: &[&str]) -> Option<Exits> {
-    let mut count = 0;
-    let mut latest = None::<Exits>;
+    let mut restart_count = 0;
+    let mut latest_exit = None::<Exits>;
     for pod in pods {
         let Some(role) = Role::ALL.into_iter().find(|role| has_role(pod, *role)) else { continue };
         for container in pod.status.iter().flat_map(|status| status.container_statuses.iter().flatten()) {
-            count += u32::try_from(container.restart_count).unwrap_or(0);
+            restart_count += u32::try_from(container.restart_count).unwrap_or(0);
             let Some(exit) = container.last_state.as_ref().and_then(|state| state.terminated.as_ref()) else {
                 continue;
             };
@@ -141,13 +142,18 @@ fn exits<'a>(pods: impl Iterator<Item = &'a Arc<Pod>>, secrets: &[&str]) -> Opti
             else {
                 continue;
             };
-            if latest.as_ref().is_none_or(|latest| latest.time < time) {
+            if latest_exit.as_ref().is_none_or(|latest_exit| latest_exit.time < time) {
                 let cause = redact(format!("it had {}", describe_exit(exit)), secrets.iter().copied());
-                latest = Some(Exits { count, time, role, cause: cause.chars().take(MAX_PROBLEM_CHARS).collect() });
+                latest_exit = Some(Exits {
+                    count: restart_count,
+                    time,
+                    role,
+                    cause: cause.chars().take(MAX_PROBLEM_CHARS).collect(),
+                });
             }
         }
     }
-    latest.map(|latest| Exits { count: count.max(1), ..latest })
+    latest_exit.map(|latest_exit| Exits { count: restart_count.max(1), ..latest_exit })
 }
 
 /// Describes how a container exited: its exit code, the reason and its last log line.

@@ -257,7 +257,7 @@ impl Renderer<'_> {
     /// Whether the runtime's requests are small enough for a system priority class. If there is no request, the limit
     /// counts.
     fn fits_system_priority(&self, role: Role) -> bool {
-        let requested = |resource: &str| {
+        let requested_quantity = |resource: &str| {
             let setting = |bound: &str| self.resources(role).find(|&(kind, name, _)| (kind, name) == (bound, resource));
             setting("requests").or_else(|| setting("limits")).map(|(_, _, quantity)| quantity)
         };
@@ -266,8 +266,9 @@ impl Renderer<'_> {
             None => text.parse(),
         };
         let bytes = |text: &str| Quantity::Text(text.to_owned()).bytes();
-        requested("cpu").is_none_or(|text| cpus(text).is_ok_and(|cpus| cpus <= MAX_CRITICAL_CPUS))
-            && requested("memory").is_none_or(|text| bytes(text).is_some_and(|bytes| bytes <= MAX_CRITICAL_MEMORY))
+        requested_quantity("cpu").is_none_or(|text| cpus(text).is_ok_and(|cpus| cpus <= MAX_CRITICAL_CPUS))
+            && requested_quantity("memory")
+                .is_none_or(|text| bytes(text).is_some_and(|bytes| bytes <= MAX_CRITICAL_MEMORY))
     }
 
     /// Adds the default priority class, resource requests and shell.
@@ -324,8 +325,9 @@ impl Renderer<'_> {
         }
         self.bind_to_node(&mut spec, &node.node);
         if !self.settings.pull_secrets.is_empty() {
-            let own = items(&spec["imagePullSecrets"]).filter(|secret| !self.settings.pull_secrets.contains(secret));
-            spec["imagePullSecrets"] = own.chain(&self.settings.pull_secrets).cloned().collect();
+            let template_secrets =
+                items(&spec["imagePullSecrets"]).filter(|secret| !self.settings.pull_secrets.contains(secret));
+            spec["imagePullSecrets"] = template_secrets.chain(&self.settings.pull_secrets).cloned().collect();
         }
         if let Some(service) = self.service_name(role) {
             spec["hostname"] = name.as_str().into();
@@ -339,12 +341,13 @@ impl Renderer<'_> {
         metadata["annotations"] = json!({ REVISION: short_hash(&revision, 16) });
         self.add_defaults(&mut spec, role, directory);
         // Mount the node's folders. Sources are read-only and must exist; other folders are created if missing.
-        let is_source = engines::definition(engine).is_some_and(|engine| matches!(engine.sources, Sources::Native(_)));
+        let folders_are_sources =
+            engines::definition(engine).is_some_and(|engine| matches!(engine.sources, Sources::Native(_)));
         let folders: std::collections::BTreeSet<_> =
             node.folders.iter().map(|folder| folder.trim_end_matches('/')).collect();
         for (index, folder) in folders.into_iter().enumerate() {
-            let volume = host_path(folder, if is_source { "Directory" } else { "DirectoryOrCreate" });
-            let mount = json!({ "mountPath": folder, "readOnly": is_source });
+            let volume = host_path(folder, if folders_are_sources { "Directory" } else { "DirectoryOrCreate" });
+            let mount = json!({ "mountPath": folder, "readOnly": folders_are_sources });
             add_volume(&mut spec, &format!("fluvial-folder-{index}"), volume, mount);
         }
         Ok(json!({ "apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec }))

@@ -95,11 +95,11 @@ impl Controller {
                 continue;
             }
             self.claims.expire();
-            let mut before = std::mem::take(&mut waits);
+            let mut previous_waits = std::mem::take(&mut waits);
             for waiting in self.workloads.waiting() {
                 let key = waiting.key();
                 let now = Instant::now();
-                let new = || Wait {
+                let new_wait = || Wait {
                     since: now,
                     progress: (0, now),
                     joined: Joined::new(),
@@ -107,7 +107,7 @@ impl Controller {
                     written: None,
                     resume: now,
                 };
-                let mut wait = before.remove(&key).unwrap_or_else(new);
+                let mut wait = previous_waits.remove(&key).unwrap_or_else(new_wait);
                 if wait.resume <= now
                     && let Err(error) = self.reconcile(&waiting, &mut wait).await
                 {
@@ -168,7 +168,7 @@ impl Controller {
         }
         let mut findings = Vec::new();
         for (name, need) in needs {
-            let found = match need {
+            let outcome = match need {
                 Ok(Need::Nothing) => continue,
                 Ok(Need::Known(finding)) => Ok(finding),
                 Ok(Need::Files(files)) if files.are_cached && !wait.is_confirming => {
@@ -177,7 +177,7 @@ impl Controller {
                 Ok(Need::Files(files)) => self.loads.follow(&self.context, files.load, &mut wait.joined).await,
                 Err(error) => Err(error),
             };
-            let finding = found.unwrap_or_else(|error| {
+            let finding = outcome.unwrap_or_else(|error| {
                 wait.resume = Instant::now() + RETRY;
                 match error.refusal() {
                     Some(refusal) => Finding::Missing(refusal),
@@ -213,7 +213,7 @@ impl Controller {
             admission::decide(&findings, Waited { in_all, without_progress, retries: waiting.check.retries });
         message.truncate(message.floor_char_boundary(MESSAGE_BYTES));
         // While the check stays pending, skip a message that is unchanged or follows the last one too soon.
-        let is_recent = wait.written.is_some_and(|at| at.elapsed() < MESSAGE_INTERVAL);
+        let is_recent = wait.written.is_some_and(|written_at| written_at.elapsed() < MESSAGE_INTERVAL);
         if state == State::Pending && (message == waiting.check.message || is_recent) {
             return Ok(());
         }

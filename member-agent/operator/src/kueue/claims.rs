@@ -81,28 +81,28 @@ fn need_of(context: &Context, source: NamespacedName, version: Option<&str>, cla
     let (namespace, name) = source;
     let states = context.dataset_states();
     // Find the dataset's cache, and the requested version in it.
-    let on_hub = context.hub_name_of(&namespace, &name).map(|known_as| (namespace.clone(), known_as));
-    let assigned = on_hub.as_ref().and_then(|on_hub| {
-        let state = states.get(on_hub)?;
-        Some((on_hub, state, state.cache.as_ref()?))
+    let hub_key = context.hub_name_of(&namespace, &name).map(|hub_name| (namespace.clone(), hub_name));
+    let assignment = hub_key.as_ref().and_then(|hub_key| {
+        let state = states.get(hub_key)?;
+        Some((hub_key, state, state.cache.as_ref()?))
     });
-    let Some((on_hub, state, cache)) = assigned else {
+    let Some((hub_key, state, cache)) = assignment else {
         return Need::Known(Finding::Waiting("the hub has not assigned its cache yet".to_owned(), 0));
     };
-    let version = match version.map(|version| context.placed_version(on_hub, version)).transpose() {
+    let version = match version.map(|version| context.placed_version(hub_key, version)).transpose() {
         Ok(version) => version,
         Err((_, message)) => return Need::Known(Finding::Missing(message)),
     };
     // Nothing must be loaded for a writable mount, or for an engine that stores objects instead of files.
-    let done = |why: &str| Need::Known(Finding::Done(why.to_owned()));
+    let nothing_to_load = |why: &str| Need::Known(Finding::Done(why.to_owned()));
     let is_writable =
         writes::access(modes) != WriteAccess::None && !cache.write_targets.is_empty() && version.is_none();
     let paths = if is_writable { &claim.read_only_paths } else { &claim.paths };
     if paths.is_empty() {
-        return done("mounted for writing, which bypasses the cache");
+        return nothing_to_load("mounted for writing, which bypasses the cache");
     }
     if cache.external.as_ref().is_some_and(|external| holds_objects(&external.engine)) {
-        return done("its engine has no files to load");
+        return nothing_to_load("its engine has no files to load");
     }
     let report = state.cache_report.as_ref();
     let are_cached = report.is_some_and(|report| admission::is_cached(cache, version.as_ref(), report, state.workers));
@@ -110,11 +110,9 @@ fn need_of(context: &Context, source: NamespacedName, version: Option<&str>, cla
     let root = version.as_ref().map_or(&cache.root, |version| &version.root);
     // Work out the space needed only for a whole version in the native cache. The size of a subset is not known in
     // advance, and an external engine does not use the native cache's space.
-    let is_whole = target.is_empty() && cache.external.is_none() && cache.paths.is_empty();
-    let demand = report.and_then(|report| report.of_root(root)).filter(|_| is_whole).map(|held| Demand {
-        root: root.clone(),
-        bytes: held.total_bytes,
-        workers: state.worker_capacities.clone(),
+    let is_whole_version = target.is_empty() && cache.external.is_none() && cache.paths.is_empty();
+    let demand = report.and_then(|report| report.of_root(root)).filter(|_| is_whole_version).map(|version_report| {
+        Demand { root: root.clone(), bytes: version_report.total_bytes, workers: state.worker_capacities.clone() }
     });
     let load = DataLoadSpec {
         dataset: DatasetRef { name, namespace, ..DatasetRef::default() },
@@ -159,22 +157,22 @@ impl Claims {
     /// Decides what a Workload's claim needs before its pods start. The claim may belong to a Dataset, to a reference
     /// Dataset, or to a static volume of Fluvial's driver.
     pub(super) async fn need(&mut self, context: &Context, name: NamespacedName, claim: &Claim) -> Result<Need, Error> {
-        let missing = |message: String| Ok(Need::Known(Finding::Missing(message)));
-        let own = local_dataset(context, &name)?;
+        let report_missing = |message: String| Ok(Need::Known(Finding::Missing(message)));
+        let namesake_dataset = local_dataset(context, &name)?;
         // If no Dataset serves this claim, its volume decides whether it belongs to a dataset.
         if !context.has_claim(&name.0, &name.1) {
             match self.volume(context, &name).await? {
                 Volume::Other => return Ok(Need::Nothing),
-                Volume::Dataset(handle, modes) if own.is_none() => {
+                Volume::Dataset(handle, modes) if namesake_dataset.is_none() => {
                     // This is a static volume, whose handle is `NAMESPACE/NAME[@VERSION][#...]` with the hub's name.
                     // Find the cluster's Dataset for that name.
                     let dataset = handle.split('#').next().unwrap_or_default();
                     let (dataset, version) = split_reference(dataset);
-                    let (namespace, known_as) = dataset.split_once('/').unwrap_or_default();
-                    let on_hub = (namespace.to_owned(), known_as.to_owned());
-                    let source = context.called().remove(&on_hub).unwrap_or(on_hub);
+                    let (namespace, hub_name) = dataset.split_once('/').unwrap_or_default();
+                    let hub_key = (namespace.to_owned(), hub_name.to_owned());
+                    let source = context.called().remove(&hub_key).unwrap_or(hub_key);
                     if local_dataset(context, &source)?.is_none() {
-                        return missing(format!(
+                        return report_missing(format!(
                             "its volume names the dataset {dataset}, which has no Dataset in this cluster"
                         ));
                     }
@@ -183,21 +181,21 @@ impl Claims {
                 Volume::Dataset(..) | Volume::NoClaim => {}
             }
         }
-        let Some(own) = own else {
-            return missing(
+        let Some(namesake_dataset) = namesake_dataset else {
+            return report_missing(
                 "there is no Dataset or claim of this name: create one, or a Placement on the hub".to_owned(),
             );
         };
-        Ok(match (obstacle(&own), refers_to(&own)) {
+        Ok(match (obstacle(&namesake_dataset), refers_to(&namesake_dataset)) {
             (Some(obstacle), _) => Need::Known(obstacle),
             (None, Some(Err((_, message)))) => Need::Known(Finding::Missing(message)),
             (None, Some(Ok(source))) if context.source_of(&name.0, &name.1).as_ref() == Some(&source) => {
-                need_of(context, source, version_of(&own), claim, &own.spec.access_modes)
+                need_of(context, source, version_of(&namesake_dataset), claim, &namesake_dataset.spec.access_modes)
             }
             // The reference's status may describe an earlier spec, so it is not known yet whether the source is shared
             // with it.
             (None, Some(Ok(_))) => Need::Known(Finding::Waiting("the Dataset is being reconciled".to_owned(), 0)),
-            (None, None) => need_of(context, name, None, claim, &own.spec.access_modes),
+            (None, None) => need_of(context, name, None, claim, &namesake_dataset.spec.access_modes),
         })
     }
 }

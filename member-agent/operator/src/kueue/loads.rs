@@ -91,14 +91,14 @@ impl Loads {
     ) -> Result<(Finding, Reason), Error> {
         let namespace = spec.dataset.namespace.clone();
         let digest = short_hash(&serde_json::to_string(&spec)?, 32);
-        let own = joined.get(&digest);
+        let joined_load = joined.get(&digest);
         // Remember that the load is done, because its object may expire while the Workload waits for another load.
-        if let Some((_, done @ Finding::Done(_))) = own {
+        if let Some((_, done @ Finding::Done(_))) = joined_load {
             return Ok((done.clone(), Reason::Loaded));
         }
         let loads = self.0.entry((namespace, digest.clone())).or_default();
-        let own = loads.iter().position(|load| own.is_some_and(|(name, _)| *name == load.name));
-        let position = match own.or_else(|| loads.iter().position(|load| !load.status.phase.is_final())) {
+        let joined_position = loads.iter().position(|load| joined_load.is_some_and(|(name, _)| *name == load.name));
+        let position = match joined_position.or_else(|| loads.iter().position(|load| !load.status.phase.is_final())) {
             Some(position) => position,
             None => {
                 let name = create(context, spec, &digest).await?;

@@ -89,13 +89,16 @@ impl Workloads {
 
     /// The Workloads that wait for this controller's checks, in the order in which they got their quota.
     pub fn waiting(&self) -> Vec<Waiting> {
-        let checks = self.checks();
+        let fluvial_checks = self.checks();
         let mut waiting = Vec::new();
         for object in self.workloads.state().iter().filter(|object| object.metadata.deletion_timestamp.is_none()) {
             let Some(workload) = Workload::waiting(&object.data) else { continue };
             for check in workload.checks.iter().filter(|check| check.state == "Pending") {
-                let Some(ours) = checks.iter().find(|ours| ours.name_any() == check.name) else { continue };
-                let parameters = ours.data["spec"]["parameters"]["name"].as_str().unwrap_or_default().to_owned();
+                let Some(admission_check) = fluvial_checks.iter().find(|other| other.name_any() == check.name) else {
+                    continue;
+                };
+                let parameters =
+                    admission_check.data["spec"]["parameters"]["name"].as_str().unwrap_or_default().to_owned();
                 waiting.push(Waiting {
                     object: object.clone(),
                     workload: workload.clone(),

@@ -79,10 +79,10 @@ impl Context {
 
 /// Reports to the agent which rules each node fails, whenever nodes or datasets change. Runs for as long as it is
 /// polled.
-pub(crate) async fn follow(context: Arc<Context>, machines: Informer<Node>, touched: ChangeStream<Node>) {
-    let changed = Notify::new();
-    let watch = touched.for_each(|_| {
-        changed.notify_one();
+pub(crate) async fn follow(context: Arc<Context>, machines: Informer<Node>, node_changes: ChangeStream<Node>) {
+    let wake_signal = Notify::new();
+    let watch = node_changes.for_each(|_| {
+        wake_signal.notify_one();
         std::future::ready(())
     });
     let reconcile = async {
@@ -101,27 +101,29 @@ pub(crate) async fn follow(context: Arc<Context>, machines: Informer<Node>, touc
                 .filter_map(|cache| cache.worker_nodes.as_ref())
                 .chain(engines)
                 .map(|nodes| (nodes.rule(), nodes));
-            let with_affinity =
+            let datasets_with_affinity =
                 context.datasets.state().into_iter().filter(|object| object.data["spec"].get("nodeAffinity").is_some());
-            let folders: Vec<_> = with_affinity
+            let folder_rules: Vec<_> = datasets_with_affinity
                 .filter_map(|object| read(&object).ok())
                 .flat_map(|dataset| context.folder_rules_of(&dataset))
                 .collect();
-            let untainted = WorkerNodes::default();
-            let others =
-                folders.iter().map(|(rule, nodes)| (rule.clone(), nodes)).chain([(UNTAINTED.to_owned(), &untainted)]);
-            let rules: BTreeMap<String, &WorkerNodes> = rules.chain(others).collect();
+            let untainted_nodes = WorkerNodes::default();
+            let other_rules = folder_rules
+                .iter()
+                .map(|(rule, nodes)| (rule.clone(), nodes))
+                .chain([(UNTAINTED.to_owned(), &untainted_nodes)]);
+            let rules: BTreeMap<String, &WorkerNodes> = rules.chain(other_rules).collect();
             let all_nodes = machines.state();
             // Report every node, even one that fails no rule, so that the agent can tell a deleted node from a
             // disconnected one.
-            let eligible = all_nodes.iter().map(|machine| (machine.name_any(), BTreeSet::new()));
-            context.agent.record_unmet(eligible.chain(unmet(&rules, &all_nodes)).collect());
-            let located = folders.iter().map(|(rule, nodes)| (rule.clone(), nodes.rule())).collect();
-            *context.folder_rules.locked() = located;
+            let nodes_without_failures = all_nodes.iter().map(|machine| (machine.name_any(), BTreeSet::new()));
+            context.agent.record_unmet(nodes_without_failures.chain(unmet(&rules, &all_nodes)).collect());
+            let located_folders = folder_rules.iter().map(|(rule, nodes)| (rule.clone(), nodes.rule())).collect();
+            *context.folder_rules.locked() = located_folders;
             // Pause between passes, because in a large cluster some node's status changes all the time.
             tokio::time::sleep(debounce(started, DEBOUNCE)).await;
             tokio::select! {
-                () = changed.notified() => {}
+                () = wake_signal.notified() => {}
                 () = context.folders_changed.notified() => {}
                 // The context owns the sender, so the channel cannot close.
                 Ok(()) = updates.changed() => {}

@@ -53,9 +53,9 @@ pub(crate) fn is_active(pod: &Pod) -> bool {
 /// Why a pod does not run. `None` if it is merely slow to start. The pod's events are read too, because only they
 /// show that a volume cannot be mounted.
 pub(crate) async fn pod_obstacle(client: &Client, pod: &Pod) -> Result<Option<Obstacle>, Error> {
-    let found = obstacle_in_status(pod);
-    if found.is_some() || !is_unstarted(pod) {
-        return Ok(found);
+    let status_obstacle = obstacle_in_status(pod);
+    if status_obstacle.is_some() || !is_unstarted(pod) {
+        return Ok(status_obstacle);
     }
     let warning = last_warning(client, &pod.namespace().unwrap_or_default(), &pod.uid().unwrap_or_default()).await?;
     // Ignore an old scheduling failure: the pod's status shows that it has been scheduled since.

@@ -55,7 +55,7 @@ pub fn place(pod: &Value, data: &[Data], profile: &Profile, labels: impl Fn(&str
         data.iter().flat_map(|data| data.held.keys()).filter_map(|node| Some((node.as_str(), labels(node)?))).collect();
     // How many bytes of a dataset are cached under each value of a node label, such as in each zone. Several nodes may
     // hold the same files, so a sum is capped at the dataset's size.
-    let by_value = |data: &Data, name: &str| {
+    let bytes_by_label_value = |data: &Data, name: &str| {
         let mut bytes_by_value: BTreeMap<String, u64> = BTreeMap::new();
         for (node, bytes) in data.held.iter().filter(|(_, bytes)| **bytes > 0) {
             if let Some(value) = node_labels.get(node.as_str()).and_then(|labels| labels.get(key(name))) {
@@ -67,46 +67,47 @@ pub fn place(pod: &Value, data: &[Data], profile: &Profile, labels: impl Fn(&str
     };
 
     // Add preferred affinity for each locality level of the profile, such as node or zone.
-    let total: u64 = data.iter().map(|data| data.bytes).sum();
-    let mut rules = Vec::new();
+    let total_bytes: u64 = data.iter().map(|data| data.bytes).sum();
+    let mut preferred_rules = Vec::new();
     for tier in &profile.preferred {
         let mut bytes: BTreeMap<String, u64> = BTreeMap::new();
-        for (value, held) in data.iter().flat_map(|data| by_value(data, &tier.name)) {
-            *bytes.entry(value).or_default() += held;
+        for (value, cached_bytes) in data.iter().flat_map(|data| bytes_by_label_value(data, &tier.name)) {
+            *bytes.entry(value).or_default() += cached_bytes;
         }
         // Values that hold a similar share of the data share one rule, whose weight grows with that share.
-        let mut steps: BTreeMap<i64, Vec<String>> = BTreeMap::new();
-        for (value, held) in largest(bytes) {
-            steps.entry(step(held, total)).or_default().push(value);
+        let mut values_by_step: BTreeMap<i64, Vec<String>> = BTreeMap::new();
+        for (value, cached_bytes) in largest(bytes) {
+            values_by_step.entry(step(cached_bytes, total_bytes)).or_default().push(value);
         }
-        for (step, mut values) in steps.into_iter().rev() {
+        for (step, mut values) in values_by_step.into_iter().rev() {
             values.sort_unstable();
             let weight = (i64::from(tier.weight) * step / STEPS).max(1);
             let rule = json!({ "key": key(&tier.name), "operator": "In", "values": values });
-            rules.push(json!({ "weight": weight, "preference": { "matchExpressions": [rule] } }));
+            preferred_rules.push(json!({ "weight": weight, "preference": { "matchExpressions": [rule] } }));
         }
     }
-    if !rules.is_empty() {
-        extend(&mut placed.pod["spec"]["affinity"]["nodeAffinity"][PREFERRED], rules);
+    if !preferred_rules.is_empty() {
+        extend(&mut placed.pod["spec"]["affinity"]["nodeAffinity"][PREFERRED], preferred_rules);
     }
 
     // Add required affinity for the datasets for which the pod demands it.
-    let mut required = Vec::new();
+    let mut required_rules = Vec::new();
     for data in data.iter().filter(|data| data.required) {
         for name in &profile.required {
-            let mut values: Vec<String> = largest(by_value(data, name)).into_iter().map(|(value, _)| value).collect();
+            let mut values: Vec<String> =
+                largest(bytes_by_label_value(data, name)).into_iter().map(|(value, _)| value).collect();
             values.sort_unstable();
             // No node could meet a requirement without values, and the pod would never start.
             if values.is_empty() {
                 let why = format!("no node has cached any of dataset {} yet: the pod may run anywhere", data.name);
                 placed.warnings.push(why);
             } else {
-                required.push(json!({ "key": key(name), "operator": "In", "values": values }));
+                required_rules.push(json!({ "key": key(name), "operator": "In", "values": values }));
             }
         }
     }
-    if !required.is_empty() {
-        require(&mut placed.pod["spec"]["affinity"]["nodeAffinity"][REQUIRED], &required);
+    if !required_rules.is_empty() {
+        require(&mut placed.pod["spec"]["affinity"]["nodeAffinity"][REQUIRED], &required_rules);
     }
     placed
 }

@@ -35,21 +35,24 @@ pub(super) fn add(pod: &mut Value, volumes: &[ClaimVolume], sidecar: &Sidecar) {
                 _ => paths = None,
             }
         }
-        for declared in
-            pod["spec"]["volumes"].as_array_mut().into_iter().flatten().filter(|found| found["name"] == volume.as_str())
+        for declaration in pod["spec"]["volumes"]
+            .as_array_mut()
+            .into_iter()
+            .flatten()
+            .filter(|declaration| declaration["name"] == volume.as_str())
         {
-            *declared = json!({ "name": volume, "emptyDir": {} });
+            *declaration = json!({ "name": volume, "emptyDir": {} });
         }
         let name = format!("fluvial-{index}");
         let arguments =
             ["node", "download", "--claim", claim, "--into=/volume", "--pod-identity=/given"].map(str::to_owned);
         let paths = paths.into_iter().flatten().map(|path| format!("--path={path}"));
-        let mut context = restricted_context(Some(user));
-        context["readOnlyRootFilesystem"] = true.into();
+        let mut security_context = restricted_context(Some(user));
+        security_context["readOnlyRootFilesystem"] = true.into();
         containers.push(json!({
             "name": name, "image": sidecar.image,
             "args": arguments.into_iter().chain([format!("--data-dir=/work/{name}")]).chain(paths).collect::<Vec<_>>(),
-            "securityContext": context,
+            "securityContext": security_context,
             // This lets `kubectl describe` show why a download failed.
             "terminationMessagePolicy": "FallbackToLogsOnError",
             "volumeMounts": [

@@ -76,8 +76,8 @@ impl Profile {
     /// Parses a `pluginsProfile`. A plugin list that omits the plugin disables locality.
     pub fn parse(text: &str) -> Result<Self, Error> {
         let file: File = serde_yaml_ng::from_str(text).map_err(Error::Yaml)?;
-        let is_on = |plugins: &Plugins| plugins.serverful.with_dataset.iter().any(|name| name == PLUGIN);
-        if file.plugins.as_ref().is_some_and(|plugins| !is_on(plugins)) {
+        let lists_plugin = |plugins: &Plugins| plugins.serverful.with_dataset.iter().any(|name| name == PLUGIN);
+        if file.plugins.as_ref().is_some_and(|plugins| !lists_plugin(plugins)) {
             return Ok(Self { preferred: Vec::new(), required: Vec::new() });
         }
         let Some(config) = file.plugin_config.iter().find(|config| config.name == PLUGIN) else {

@@ -69,17 +69,17 @@ pub enum ServedBy {
 /// The result is empty for a copy of a pod that already has sidecars, because its containers mount the sidecars'
 /// volumes instead.
 pub fn mounted(pod: &Value, datasets: &BTreeSet<&str>) -> Vec<ClaimVolume> {
-    fn all<'a>(object: &'a Value, path: &'static str) -> impl Iterator<Item = &'a Value> {
+    fn array_at<'a>(object: &'a Value, path: &'static str) -> impl Iterator<Item = &'a Value> {
         object.pointer(path).and_then(Value::as_array).into_iter().flatten()
     }
-    let containers = all(pod, "/spec/initContainers").chain(all(pod, "/spec/containers"));
-    let mounts = containers.flat_map(|container| all(container, "/volumeMounts"));
+    let containers = array_at(pod, "/spec/initContainers").chain(array_at(pod, "/spec/containers"));
+    let mounts = containers.flat_map(|container| array_at(container, "/volumeMounts"));
     let mounts: BTreeSet<&str> = mounts.filter_map(|mount| mount["name"].as_str()).collect();
-    let claimed = all(pod, "/spec/volumes").filter_map(|volume| {
+    let claim_volumes = array_at(pod, "/spec/volumes").filter_map(|volume| {
         Some((volume["name"].as_str()?, volume.pointer("/persistentVolumeClaim/claimName")?.as_str()?))
     });
-    let read = claimed.filter(|(volume, claim)| mounts.contains(volume) && datasets.contains(claim));
-    read.map(|(volume, claim)| (volume.to_owned(), claim.to_owned())).collect()
+    let dataset_volumes = claim_volumes.filter(|(volume, claim)| mounts.contains(volume) && datasets.contains(claim));
+    dataset_volumes.map(|(volume, claim)| (volume.to_owned(), claim.to_owned())).collect()
 }
 
 /// Chooses whether a pod gets its datasets from the node agent or from a sidecar.
@@ -115,19 +115,22 @@ pub fn choose<'a>(
 /// Restricts a pod to nodes with an agent.
 pub fn require_agent_node(pod: &mut Value, chart: &ChartSettings) {
     let agents = chart.node_agents();
-    let selected = agents["nodeSelector"].as_object().into_iter().flatten();
-    let selected: Vec<Value> =
-        selected.map(|(key, value)| json!({ "key": key, "operator": "In", "values": [value] })).collect();
-    let own = &mut pod["spec"]["affinity"]["nodeAffinity"][REQUIRED];
+    let selector_rules = agents["nodeSelector"].as_object().into_iter().flatten();
+    let selector_rules: Vec<Value> =
+        selector_rules.map(|(key, value)| json!({ "key": key, "operator": "In", "values": [value] })).collect();
+    let pod_affinity = &mut pod["spec"]["affinity"]["nodeAffinity"][REQUIRED];
     // A node must match one of the pod's terms and one of the node agents' terms, so build every combination of the
     // two.
     let mut terms = Vec::new();
     for term in agents["affinity"]["nodeAffinity"][REQUIRED][TERMS].as_array().into_iter().flatten() {
-        let mut both = own.clone();
-        require(&mut both, &[term["matchExpressions"].as_array().map_or(&[][..], Vec::as_slice), &selected].concat());
-        terms.extend(both[TERMS].as_array().into_iter().flatten().cloned());
+        let mut combined_affinity = pod_affinity.clone();
+        require(
+            &mut combined_affinity,
+            &[term["matchExpressions"].as_array().map_or(&[][..], Vec::as_slice), &selector_rules].concat(),
+        );
+        terms.extend(combined_affinity[TERMS].as_array().into_iter().flatten().cloned());
     }
-    own[TERMS] = terms.into();
+    pod_affinity[TERMS] = terms.into();
     pod["metadata"]["annotations"][SERVED_BY] = "the agent of its machine".into();
 }
 

@@ -100,25 +100,25 @@ impl Context {
     /// wait.
     fn hub_dataset<O: HubOperation>(&self, operation: &O) -> Result<NamespacedName, String> {
         let (namespace, name) = operation.dataset_of();
-        let local = if namespace == operation.meta().namespace { self.local_dataset(namespace, name) } else { None };
-        let Some(local) = local else { return Err(format!("waiting for Dataset \"{name}\" in this namespace")) };
+        let dataset = if namespace == operation.meta().namespace { self.local_dataset(namespace, name) } else { None };
+        let Some(dataset) = dataset else { return Err(format!("waiting for Dataset \"{name}\" in this namespace")) };
         // Follow a reference Dataset to its original. Only a DataLoad may use a reference.
-        let original = match shared::refers_to(&local) {
+        let original_name = match shared::refers_to(&dataset) {
             None => Some((namespace.to_owned(), name.to_owned())),
             Some(_) if O::KIND != OperationKind::DataLoad => {
                 return Err(format!("Dataset \"{name}\" is a reference: create the {} for the original", O::INFO.kind));
             }
-            Some(_) if shared::version_of(&local).is_some() => {
+            Some(_) if shared::version_of(&dataset).is_some() => {
                 return Err(format!("Dataset \"{name}\" refers to a version, which is loaded by its Placement"));
             }
             Some(_) => self.source_of(namespace, name),
         };
-        let on_hub = original.and_then(|(namespace, name)| {
+        let hub_key = original_name.and_then(|(namespace, name)| {
             let hub_name = self.hub_name_of(&namespace, &name)?;
             Some((namespace, hub_name))
         });
-        on_hub.ok_or_else(|| {
-            let condition = local.status.as_ref().and_then(|status| status.conditions.first());
+        hub_key.ok_or_else(|| {
+            let condition = dataset.status.as_ref().and_then(|status| status.conditions.first());
             let why = condition.map_or_else(
                 || "it is not registered yet".to_owned(),
                 |condition| format!("{}: {}", condition.reason, condition.message),
@@ -129,80 +129,86 @@ impl Context {
 
     /// Passes an operation that was created in the cluster on to the hub, and copies the hub's status back to it.
     async fn operate<O: HubOperation>(&self, object: &DynamicObject) -> Result<Action, Error> {
-        let (own, _) = tolerant::object::<O>(&serde_json::to_value(object)?)?;
-        let meta = own.meta();
+        let (operation, _) = tolerant::object::<O>(&serde_json::to_value(object)?)?;
+        let meta = operation.meta();
         if meta.deletion_timestamp.is_some() {
             return Ok(Action::await_change());
         }
 
         // A finished one-off operation only waits for its TTL to expire.
-        let repetition = own.repetition();
-        if own.phase().is_final() && repetition.is_none() {
+        let repetition = operation.repetition();
+        if operation.phase().is_final() && repetition.is_none() {
             self.add_readiness(&resource(&O::INFO), object).await?;
-            return self.expire_after_ttl(&own).await;
+            return self.expire_after_ttl(&operation).await;
         }
 
         // Fail an operation that is triggered by `OperationEnded`, which a member cluster does not support.
-        let mut next = own.clone();
-        let of_operations = |rule: &EventRule| rule.event == EventKind::OperationEnded;
-        if repetition.is_some_and(|repetition| repetition.trigger.events.iter().any(of_operations)) {
+        let mut updated_operation = operation.clone();
+        let is_operation_ended = |rule: &EventRule| rule.event == EventKind::OperationEnded;
+        if repetition.is_some_and(|repetition| repetition.trigger.events.iter().any(is_operation_ended)) {
             let message = "OperationEnded is not supported in a member cluster: use SourceChanged, or runAfter";
-            if own.phase() != OperationPhase::Failed {
-                set_idle_status(&mut next, OperationPhase::Failed, Reason::NotRun, message, now());
-                self.update_status(object, &own, next).await?;
+            if operation.phase() != OperationPhase::Failed {
+                set_idle_status(&mut updated_operation, OperationPhase::Failed, Reason::NotRun, message, now());
+                self.update_status(object, &operation, updated_operation).await?;
             }
             return Ok(Action::await_change());
         }
         // `runAfter` names an operation in this cluster, so the hub gets this one only when that has completed.
-        let dependency_state = self.dependency_state(O::KIND, &own).await;
-        if !dependency::check(next.operation_status_mut(), dependency_state.as_ref(), now()) {
-            self.update_status(object, &own, next).await?;
+        let dependency_state = self.dependency_state(O::KIND, &operation).await;
+        if !dependency::check(updated_operation.operation_status_mut(), dependency_state.as_ref(), now()) {
+            self.update_status(object, &operation, updated_operation).await?;
             return Ok(Action::requeue(POLL_INTERVAL));
         }
 
         // Fail an operation whose spec is invalid.
         let mut errors = FieldErrors::default();
-        own.validate(None, &mut errors);
+        operation.validate(None, &mut errors);
         if let Some(error) = errors.0.first() {
-            set_idle_status(&mut next, OperationPhase::Failed, Reason::Invalid, &error.to_string(), now());
-            self.update_status(object, &own, next).await?;
+            set_idle_status(&mut updated_operation, OperationPhase::Failed, Reason::Invalid, &error.to_string(), now());
+            self.update_status(object, &operation, updated_operation).await?;
             return Ok(Action::await_change());
         }
         // Save `waiting_for`, which describes the `runAfter` dependency and so is missing from the hub's status.
-        let waiting_for = next.operation_status_mut().waiting_for.take();
+        let waiting_for = updated_operation.operation_status_mut().waiting_for.take();
 
         // Register the operation with the hub, and take over the hub's status or record why there is none.
-        let on_hub = self.hub_dataset(&own);
-        if on_hub.is_ok() {
-            self.set_owner(&resource(&O::INFO), object, own.dataset_of().1).await;
+        let hub_dataset = self.hub_dataset(&operation);
+        if hub_dataset.is_ok() {
+            self.set_owner(&resource(&O::INFO), object, operation.dataset_of().1).await;
         }
-        let requeue_delay = match on_hub {
+        let requeue_delay = match hub_dataset {
             Err(message) => {
-                set_idle_status(&mut next, OperationPhase::Pending, Reason::NoDataset, &message, now());
+                set_idle_status(&mut updated_operation, OperationPhase::Pending, Reason::NoDataset, &message, now());
                 RETRY
             }
-            Ok(dataset) => match self.agent.operate(&registration(&own, dataset)?).await {
+            Ok(dataset) => match self.agent.operate(&registration(&operation, dataset)?).await {
                 Ok(status) => {
-                    next = with_status(&own, status)?;
+                    updated_operation = with_status(&operation, status)?;
                     POLL_INTERVAL
                 }
                 Err(Refusal::Final(message)) => {
-                    set_idle_status(&mut next, OperationPhase::Failed, Reason::Refused, &message, now());
+                    set_idle_status(&mut updated_operation, OperationPhase::Failed, Reason::Refused, &message, now());
                     POLL_INTERVAL
                 }
                 // These two refusals are temporary, so the operation keeps its phase.
                 Err(Refusal::Busy(message)) => {
-                    set_idle_status(&mut next, own.phase(), Reason::Waiting, &message, now());
+                    set_idle_status(&mut updated_operation, operation.phase(), Reason::Waiting, &message, now());
                     RETRY
                 }
                 Err(refusal @ Refusal::HubUnreachable(_)) => {
-                    set_idle_status(&mut next, own.phase(), Reason::HubAway, &refusal.to_string(), now());
+                    set_idle_status(
+                        &mut updated_operation,
+                        operation.phase(),
+                        Reason::HubAway,
+                        &refusal.to_string(),
+                        now(),
+                    );
                     RETRY
                 }
             },
         };
-        next.operation_status_mut().waiting_for = waiting_for;
-        self.update_status(object, &own, next).await?;
+        updated_operation.operation_status_mut().waiting_for = waiting_for;
+        self.update_status(object, &operation, updated_operation).await?;
         Ok(Action::requeue(requeue_delay))
     }
 

@@ -65,8 +65,8 @@ pub(crate) fn job(process: &DataProcess, claim: &str) -> Value {
     let volume = json!({ "name": DATASET_VOLUME, "persistentVolumeClaim": { "claimName": claim } });
     add(&mut pod, "volumes", volume);
     let mut mount = json!({ "name": DATASET_VOLUME, "mountPath": spec.dataset.mount_path });
-    if let Some(part) = spec.dataset.sub_path.as_ref().filter(|part| !part.is_empty()) {
-        mount["subPath"] = json!(part);
+    if let Some(sub_path) = spec.dataset.sub_path.as_ref().filter(|sub_path| !sub_path.is_empty()) {
+        mount["subPath"] = json!(sub_path);
     }
     for kind in ["containers", "initContainers"] {
         for container in pod.get_mut(kind).and_then(Value::as_array_mut).into_iter().flatten() {
@@ -188,19 +188,23 @@ pub(crate) fn ended(job: &Job, pods: &[Pod]) -> Option<JobEnd> {
 
     // The Job has failed. If it ran out of retries, report the exit code of its newest pod, and otherwise the Job's own
     // reason.
-    let last = pods.iter().max_by_key(|pod| pod.metadata.creation_timestamp.clone());
-    let ends = last.and_then(|pod| pod.status.as_ref()?.container_statuses.as_ref());
-    let end = ends
+    let newest_pod = pods.iter().max_by_key(|pod| pod.metadata.creation_timestamp.clone());
+    let container_statuses = newest_pod.and_then(|pod| pod.status.as_ref()?.container_statuses.as_ref());
+    let failed_exit = container_statuses
         .into_iter()
         .flatten()
-        .find_map(|status| status.state.as_ref()?.terminated.as_ref().filter(|end| end.exit_code != 0));
+        .find_map(|status| status.state.as_ref()?.terminated.as_ref().filter(|exit| exit.exit_code != 0));
     let reason = condition.reason.clone().unwrap_or_default();
     let message = condition.message.clone().unwrap_or_default();
-    match end {
-        Some(end) if reason == "BackoffLimitExceeded" => {
-            let why =
-                end.reason.as_ref().filter(|why| *why != "Error").map(|why| format!(": {why}")).unwrap_or_default();
-            let message = format!("its last pod ended with exit code {}{why}", end.exit_code);
+    match failed_exit {
+        Some(failed_exit) if reason == "BackoffLimitExceeded" => {
+            let why = failed_exit
+                .reason
+                .as_ref()
+                .filter(|why| *why != "Error")
+                .map(|why| format!(": {why}"))
+                .unwrap_or_default();
+            let message = format!("its last pod ended with exit code {}{why}", failed_exit.exit_code);
             Some(JobEnd { phase: OperationPhase::Failed, reason: Reason::ExitCode, message })
         }
         _ => Some(JobEnd { phase: OperationPhase::Failed, reason: reason.into(), message }),

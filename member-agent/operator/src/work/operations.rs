@@ -38,14 +38,14 @@ impl Context {
     /// Deletes a finished operation whose TTL has expired, or requeues it until then.
     pub(crate) async fn expire_after_ttl<O: Operation>(&self, operation: &O) -> Result<Action, Error> {
         let Some(expires) = expires(operation) else { return Ok(Action::await_change()) };
-        let left = Duration::try_from(expires.duration_since(now())).unwrap_or_default();
-        if !left.is_zero() {
-            return Ok(Action::requeue(left));
+        let time_left = Duration::try_from(expires.duration_since(now())).unwrap_or_default();
+        if !time_left.is_zero() {
+            return Ok(Action::requeue(time_left));
         }
         let kind = resource(&O::INFO);
         let meta = operation.meta();
-        let all = Api::<DynamicObject>::namespaced_with(self.client.clone(), &meta.namespace, &kind);
-        delete(&all, &meta.name, "delete an operation whose TTL has expired").await?;
+        let api = Api::<DynamicObject>::namespaced_with(self.client.clone(), &meta.namespace, &kind);
+        delete(&api, &meta.name, "delete an operation whose TTL has expired").await?;
         Ok(Action::await_change())
     }
 

@@ -208,15 +208,15 @@ impl Context {
         }
 
         // Create the Job.
-        let applied = jobs.patch(&name, &apply_params(), &Patch::Apply(job)).await;
-        match applied {
+        let creation = jobs.patch(&name, &apply_params(), &Patch::Apply(job)).await;
+        match creation {
             Ok(_) => {
                 status.begin("", format!("by Job {name}"), now());
                 status.reason = Reason::Running;
             }
             // Bad Request, Forbidden and Unprocessable Entity are permanent rejections, so the process fails.
-            Err(kube::Error::Api(refused)) if [400, 403, 422].contains(&refused.code) => {
-                status.finish(Failed, Reason::Refused, &refused.message, now());
+            Err(kube::Error::Api(rejection)) if [400, 403, 422].contains(&rejection.code) => {
+                status.finish(Failed, Reason::Refused, &rejection.message, now());
             }
             Err(error) => return Err(Error::api("create the Job of a DataProcess")(error)),
         }
@@ -265,10 +265,10 @@ impl Context {
         let defaults = self.agent.sidecar().unwrap_or_default().settings.resources();
         for (kind, resource) in self.required_resources(namespace).await?.iter().filter_map(|name| name.split_once('.'))
         {
-            let stated = |kind: &str| container.pointer(&format!("/resources/{kind}/{resource}")).cloned();
+            let stated_value = |kind: &str| container.pointer(&format!("/resources/{kind}/{resource}")).cloned();
             // Reuse a value that the container states: Kubernetes uses the limit if the request is missing, and refuses
             // a limit below the request.
-            let value = stated(kind).or_else(|| stated("limits")).or_else(|| stated("requests"));
+            let value = stated_value(kind).or_else(|| stated_value("limits")).or_else(|| stated_value("requests"));
             container["resources"][kind][resource] = value.unwrap_or_else(|| defaults["limits"][resource].clone());
         }
         Ok(())
@@ -304,10 +304,10 @@ fn refusal(process: &DataProcess) -> Option<(Reason, String)> {
     if let Some(why) = process.pods_refusal() {
         return Some((Reason::Invalid, why));
     }
-    if process
+    let has_hub_only_trigger = process
         .repetition()
-        .is_some_and(|repetition| repetition.trigger.events.iter().any(|rule| rule.event != EventKind::SourceChanged))
-    {
+        .is_some_and(|repetition| repetition.trigger.events.iter().any(|rule| rule.event != EventKind::SourceChanged));
+    if has_hub_only_trigger {
         let message =
             "in a cluster, only a schedule or SourceChanged triggers a process: for other events, create it on the hub";
         return Some((Reason::NotRun, message.to_owned()));

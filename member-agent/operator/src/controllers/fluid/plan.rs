@@ -207,10 +207,10 @@ impl<'a> Planner<'a> {
         let webhooks = self.steps_for(WEBHOOK).filter(|step| step.object.name_any() == "fluid-pod-admission-webhook");
         let webhooks = webhooks.map(|step| step.act(Action::Delete, "deleted: without Fluid it would refuse pods"));
         let definitions = crd::kinds().filter_map(|kind| {
-            let installed = self.get(DEFINITION, "", &format!("{}.{}", kind.info.plural, kind.info.group))?;
+            let installed_crd = self.get(DEFINITION, "", &format!("{}.{}", kind.info.plural, kind.info.group))?;
             let replace = || Action::Define(crd::definition(kind));
-            (!has_label(installed, PART_OF)).then(|| {
-                Step::new(DEFINITION, installed).act(replace(), "replaced by Fluvial's, which keeps its objects")
+            (!has_label(installed_crd, PART_OF)).then(|| {
+                Step::new(DEFINITION, installed_crd).act(replace(), "replaced by Fluvial's, which keeps its objects")
             })
         });
         controllers.chain(webhooks).chain(definitions).collect()
@@ -290,19 +290,20 @@ impl<'a> Planner<'a> {
         let decide = |step: Step<'a>| {
             let data = &step.object.data;
             let is_recurring = data["spec"]["policy"] == "Cron";
-            let step = match data["status"]["phase"].as_str().unwrap_or_default() {
-                _ if data["status"].is_object() && !has_fluids_status(step.object) => {
-                    step.note("Fluvial has it already")
-                }
-                "Complete" | "Failed" if !is_recurring => step.note("it has ended, and does not run again"),
-                "Executing" if step.kind == "DataProcess" && !is_recurring => {
-                    step.block(Obstacle::InUse, "its job would run a second time: let it end, or delete it")
-                }
-                _ if data["spec"]["backupPath"].is_string() => {
-                    step.note("it will fail: backupPath is not supported").clear_status()
-                }
-                _ if is_recurring => step.note("Fluvial runs it on its schedule").clear_status(),
-                _ => step.note("Fluvial runs it from the start").clear_status(),
+            let phase = data["status"]["phase"].as_str().unwrap_or_default();
+            let is_taken_over = data["status"].is_object() && !has_fluids_status(step.object);
+            let step = if is_taken_over {
+                step.note("Fluvial has it already")
+            } else if matches!(phase, "Complete" | "Failed") && !is_recurring {
+                step.note("it has ended, and does not run again")
+            } else if phase == "Executing" && step.kind == "DataProcess" && !is_recurring {
+                step.block(Obstacle::InUse, "its job would run a second time: let it end, or delete it")
+            } else if data["spec"]["backupPath"].is_string() {
+                step.note("it will fail: backupPath is not supported").clear_status()
+            } else if is_recurring {
+                step.note("Fluvial runs it on its schedule").clear_status()
+            } else {
+                step.note("Fluvial runs it from the start").clear_status()
             };
             step.release()
         };
@@ -315,14 +316,16 @@ impl<'a> Planner<'a> {
         let decide = |step: Step<'a>| {
             let runtime = Runtime::new(step.kind, &step.object.name_any(), &step.object.data["spec"]);
             let dataset = self.namesake(DATASET, step.object).and_then(|dataset| read(dataset).ok());
-            let is_of_reference = dataset.is_some_and(|dataset| shared::refers_to(&dataset).is_some());
-            if is_of_reference && step.kind == "ThinRuntime" && runtime.engine.is_none() {
+            let serves_reference = dataset.is_some_and(|dataset| shared::refers_to(&dataset).is_some());
+            if serves_reference && step.kind == "ThinRuntime" && runtime.engine.is_none() {
                 return step.release().act(Action::Delete, "deleted: Fluid made it for a reference, which needs none");
             }
             let loses_objects =
                 runtime.engine.as_deref().is_some_and(engines::holds_objects) && has_fluids_status(step.object);
-            let kept = if loses_objects { "kept, but its objects are lost" } else { "kept" };
-            step.note(kept.to_owned() + &engines::ignored(&verdict::ignored_fields(&runtime))).clear_status().release()
+            let verdict_note = if loses_objects { "kept, but its objects are lost" } else { "kept" };
+            step.note(verdict_note.to_owned() + &engines::ignored(&verdict::ignored_fields(&runtime)))
+                .clear_status()
+                .release()
         };
         RUNTIMES.into_iter().flat_map(|info| self.steps_for(info.kind)).map(decide).collect()
     }
@@ -372,9 +375,9 @@ impl<'a> Planner<'a> {
             Some(Ok((namespace, name))) => Ok(format!("it shows {namespace}/{name}")),
             Some(Err((_, why))) => Err(why),
             None => {
-                let of_kind =
+                let runtime_of_kind =
                     |kind| Some(Runtime::new(kind, &dataset.metadata.name, &self.namesake(kind, object)?.data["spec"]));
-                verdict::service(&dataset, RUNTIMES.into_iter().find_map(|info| of_kind(info.kind)).as_ref())
+                verdict::service(&dataset, RUNTIMES.into_iter().find_map(|info| runtime_of_kind(info.kind)).as_ref())
             }
         };
         let mut step = match service {
@@ -408,13 +411,14 @@ impl<'a> Planner<'a> {
 
 /// Shares a Dataset with the namespaces that read it today. Fluid needed no such consent, but Fluvial does.
 fn share<'a>(step: Step<'a>, dataset: &Dataset, readers: Option<&BTreeSet<String>>) -> Step<'a> {
-    let lacking = readers.into_iter().flatten().filter(|namespace| !is_shared_with(&dataset.metadata, namespace));
-    let lacking = lacking.map(String::as_str).collect::<Vec<_>>().join(",");
-    if lacking.is_empty() {
+    let new_readers = readers.into_iter().flatten().filter(|namespace| !is_shared_with(&dataset.metadata, namespace));
+    let new_readers = new_readers.map(String::as_str).collect::<Vec<_>>().join(",");
+    if new_readers.is_empty() {
         return step;
     }
-    let existing = dataset.metadata.annotations.get(SHARED_WITH).filter(|existing| !existing.is_empty());
-    let all = existing.map_or_else(|| lacking.clone(), |existing| format!("{existing},{lacking}"));
-    let patch = json!({ "metadata": { "annotations": { SHARED_WITH: all } } });
-    step.act(Action::Patch(patch), format!("it is shared with {lacking}, where Datasets refer to it"))
+    let shared_with = dataset.metadata.annotations.get(SHARED_WITH).filter(|shared_with| !shared_with.is_empty());
+    let all_readers =
+        shared_with.map_or_else(|| new_readers.clone(), |shared_with| format!("{shared_with},{new_readers}"));
+    let patch = json!({ "metadata": { "annotations": { SHARED_WITH: all_readers } } });
+    step.act(Action::Patch(patch), format!("it is shared with {new_readers}, where Datasets refer to it"))
 }

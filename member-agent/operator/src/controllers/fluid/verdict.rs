@@ -14,21 +14,23 @@ pub(super) fn service(dataset: &Dataset, runtime: Option<&Runtime>) -> Result<St
         return Err(format!("the hub will refuse it: {error}"));
     }
     let Some(runtime) = runtime else { return Ok("it has no runtime, so it is only listed on the hub".to_owned()) };
-    // `unreadable` is the reason why the native cache cannot serve the Dataset, if there is one.
-    let unreadable = match dataset.spec.unsupported_mount() {
+    // Find the reason why the native cache cannot serve the Dataset, if there is one.
+    let native_obstacle = match dataset.spec.unsupported_mount() {
         Some(unsupported) => Some(unsupported.to_string()),
         None => dataset.spec.mounts.is_empty().then(|| "it has no mounts".to_owned()),
     };
     let engine = runtime.engine.as_deref().and_then(|name| Some((name, engines::definition(name)?)));
-    match (engine.map(|(name, definition)| (name, definition.check_dataset(dataset))), unreadable) {
+    match (engine.map(|(name, definition)| (name, definition.check_dataset(dataset))), native_obstacle) {
         (Some((name, Ok(()))), None) => {
             Ok(format!("{name} serves it if that is enabled, and otherwise the native cache"))
         }
         (Some((name, Ok(()))), Some(_)) => Ok(format!("only {name} can serve it: enable that engine")),
         (Some((_, Err(why))), None) => Ok(format!("the native cache serves it, because {why}")),
-        (Some((_, Err(why))), Some(unreadable)) => Err(format!("nothing can serve it: {why}, and {unreadable}")),
+        (Some((_, Err(why))), Some(native_obstacle)) => {
+            Err(format!("nothing can serve it: {why}, and {native_obstacle}"))
+        }
         (None, None) => Ok("the native cache serves it".to_owned()),
-        (None, Some(unreadable)) => Err(format!("nothing can serve it: {unreadable}")),
+        (None, Some(native_obstacle)) => Err(format!("nothing can serve it: {native_obstacle}")),
     }
 }
 

@@ -59,8 +59,8 @@ impl Context {
         if let Some(name) = &plan.begin {
             // Read the object from the API server, because the informer cache may not show the record of the previous
             // run yet.
-            let latest = api.get_opt(&meta.name).await.map_err(Error::api("read a recurring DataProcess"))?;
-            if latest.and_then(|latest| latest.resource_version()) != object.resource_version() {
+            let live_object = api.get_opt(&meta.name).await.map_err(Error::api("read a recurring DataProcess"))?;
+            if live_object.and_then(|live_object| live_object.resource_version()) != object.resource_version() {
                 return Ok(Action::requeue(TICK));
             }
             let run = Patch::Apply(new_run(process, name).to_value()?);
@@ -75,9 +75,9 @@ impl Context {
         }
         // The planned status has the conditions of the latest run, so derive the schedule's own readiness again.
         status.operation = plan.status;
-        let next = with_readiness(&kind.kind, object, serde_json::to_value(&status)?);
-        if process.status != serde_json::from_value::<Option<DataProcessStatus>>(next.clone())? {
-            self.write_status(&kind, object, &next).await?;
+        let new_status = with_readiness(&kind.kind, object, serde_json::to_value(&status)?);
+        if process.status != serde_json::from_value::<Option<DataProcessStatus>>(new_status.clone())? {
+            self.write_status(&kind, object, &new_status).await?;
         }
         for name in &plan.forget {
             delete(&api, name, "delete an old run of a DataProcess").await?;
