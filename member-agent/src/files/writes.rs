@@ -88,8 +88,8 @@ impl Writes {
                 return target.await?.read(path, tag.clone(), *offset, (*length).min(CHUNK_BYTES as u32)).await;
             }
             Call::Write { upload, offset, begin, commit } => {
-                if let Some(new) = begin {
-                    self.uploads.begin(key(upload), target.await?, path, *new).await?;
+                if let Some(new_file) = begin {
+                    self.uploads.begin(key(upload), target.await?, path, *new_file).await?;
                 }
                 self.uploads.write(&key(upload), *offset, data, *commit).await?;
             }
@@ -139,25 +139,26 @@ impl Writes {
         path: RelativePath,
         after: &str,
     ) -> Result<Listing, Problem> {
-        let all = match self.listings.remove(&key) {
-            Some((_, all)) if !after.is_empty() => all,
+        let entries = match self.listings.remove(&key) {
+            Some((_, entries)) if !after.is_empty() => entries,
             _ => {
-                let mut all = target.list(path).await?;
-                all.sort_unstable_by(|a, b| a.name.cmp(&b.name));
-                Arc::new(all)
+                let mut entries = target.list(path).await?;
+                entries.sort_unstable_by(|a, b| a.name.cmp(&b.name));
+                Arc::new(entries)
             }
         };
-        let rest = &all[all.partition_point(|entry| entry.name.as_str() <= after)..];
-        let mut bytes = 0;
+        let remaining_entries = &entries[entries.partition_point(|entry| entry.name.as_str() <= after)..];
+        let mut reply_bytes = 0;
         let fits = |entry: &&Listed| {
-            bytes += json!(entry).to_string().len();
-            bytes < CHUNK_BYTES
+            reply_bytes += json!(entry).to_string().len();
+            reply_bytes < CHUNK_BYTES
         };
-        let items: Vec<_> = rest.iter().take_while(fits).cloned().collect();
-        let next = if items.len() < rest.len() { items.last().map(|last| last.name.clone()) } else { None };
-        if next.is_some() {
-            self.listings.insert(key, all);
+        let items: Vec<_> = remaining_entries.iter().take_while(fits).cloned().collect();
+        let next_after =
+            if items.len() < remaining_entries.len() { items.last().map(|last| last.name.clone()) } else { None };
+        if next_after.is_some() {
+            self.listings.insert(key, entries);
         }
-        Ok(Listing { items, next })
+        Ok(Listing { items, next: next_after })
     }
 }

@@ -44,15 +44,19 @@ fn hierarchies(groups: &Path) -> io::Result<Vec<PathBuf>> {
     if is_unified(groups) {
         return Ok(vec![groups.to_owned()]);
     }
-    let mut found = Vec::new();
+    let mut directories = Vec::new();
     for entry in fs::read_dir(groups)? {
         let hierarchy = entry?.path();
         // Co-mounted controllers are symlinks to one directory.
         if hierarchy.is_dir() && !hierarchy.is_symlink() && hierarchy.join("cgroup.procs").exists() {
-            found.push(hierarchy);
+            directories.push(hierarchy);
         }
     }
-    if found.is_empty() { Err(io::Error::new(io::ErrorKind::NotFound, "there are none")) } else { Ok(found) }
+    if directories.is_empty() {
+        Err(io::Error::new(io::ErrorKind::NotFound, "there are none"))
+    } else {
+        Ok(directories)
+    }
 }
 
 /// Whether the machine uses cgroup v2, which has a single hierarchy.
@@ -66,27 +70,27 @@ fn is_unified(groups: &Path) -> bool {
 /// # Errors
 /// If the system does not permit it.
 pub fn join(groups: &Path, name: &str, process: u32, limits: Limits) -> io::Result<()> {
-    let failed = |error: io::Error| {
+    let with_context = |error: io::Error| {
         io::Error::new(error.kind(), format!("use control group {name} in {}: {error}", groups.display()))
     };
-    let files = limits.files();
-    if is_unified(groups) && !files.is_empty() {
+    let limit_files = limits.files();
+    if is_unified(groups) && !limit_files.is_empty() {
         // The controllers may be enabled already. A real failure shows below as missing limit files.
         let _ = fs::write(groups.join("cgroup.subtree_control"), "+cpu +memory");
     }
-    let hierarchies = hierarchies(groups).map_err(failed)?;
+    let hierarchies = hierarchies(groups).map_err(with_context)?;
     for hierarchy in &hierarchies {
-        enter(&hierarchy.join(name), hierarchy, process).map_err(failed)?;
+        enter(&hierarchy.join(name), hierarchy, process).map_err(with_context)?;
     }
-    for (v2_file, v1_file, value) in files {
+    for (v2_file, v1_file, value) in limit_files {
         let file = if is_unified(groups) { v2_file } else { v1_file };
         if file.is_empty() {
             continue;
         }
-        let missing = || io::Error::new(io::ErrorKind::Unsupported, format!("the machine has no {file}"));
+        let missing_error = || io::Error::new(io::ErrorKind::Unsupported, format!("the machine has no {file}"));
         let control_file =
             hierarchies.iter().map(|hierarchy| hierarchy.join(name).join(file)).find(|path| path.exists());
-        fs::write(control_file.ok_or_else(|| failed(missing()))?, value).map_err(failed)?;
+        fs::write(control_file.ok_or_else(|| with_context(missing_error()))?, value).map_err(with_context)?;
     }
     Ok(())
 }

@@ -28,7 +28,7 @@ const GRACE: Duration = Duration::from_hours(7 * 24);
 /// Deletes unused manifest blocks once a day. In between, it deletes the blocks that incremental updates have
 /// superseded, if there are many. Runs until the agent shuts down.
 pub(crate) async fn run(stores: Stores, journal: Journal, mounts: Mounts) {
-    let mut due = Instant::now();
+    let mut next_full_pass = Instant::now();
     tokio::time::sleep(RECONNECT).await;
     loop {
         if !mounts.need_block_files() {
@@ -40,9 +40,9 @@ pub(crate) async fn run(stores: Stores, journal: Journal, mounts: Mounts) {
             }
         }
         tokio::time::sleep(PAUSE).await;
-        let is_due = due <= Instant::now();
-        if is_due {
-            due = Instant::now() + INTERVAL;
+        let is_full_pass = next_full_pass <= Instant::now();
+        if is_full_pass {
+            next_full_pass = Instant::now() + INTERVAL;
         } else if stores.blocks.patched_blocks() < MANY_PATCHED {
             continue;
         }
@@ -56,8 +56,10 @@ pub(crate) async fn run(stores: Stores, journal: Journal, mounts: Mounts) {
                 let report = entry.last_report.as_deref().map(|stored| &stored.report);
                 roots.extend(roots_of(&entry.assignment.work, report, &journal)?);
             }
-            let superseded = stores.blocks.collect_superseded(&roots, Instant::now());
-            Ok::<_, TransferError>(superseded + if is_due { stores.blocks.collect_garbage(&roots, GRACE)? } else { 0 })
+            let superseded_count = stores.blocks.collect_superseded(&roots, Instant::now());
+            Ok::<_, TransferError>(
+                superseded_count + if is_full_pass { stores.blocks.collect_garbage(&roots, GRACE)? } else { 0 },
+            )
         });
         match pass.await {
             Ok(Ok(deleted)) => tracing::debug!(deleted, "deleted unused manifest blocks"),
@@ -71,7 +73,7 @@ pub(crate) async fn run(stores: Stores, journal: Journal, mounts: Mounts) {
 fn roots_of(work: &Work, report: Option<&Report>, journal: &Journal) -> Result<Vec<Root>, TransferError> {
     let work = work.underlying();
     // The version that the assignment names.
-    let assigned = match work {
+    let assigned_root = match work {
         Work::Cache(work) => Some(&work.root),
         Work::Mount(work) => Some(&work.root),
         Work::Load(work) => Some(&work.root),
@@ -92,14 +94,14 @@ fn roots_of(work: &Work, report: Option<&Report>, journal: &Journal) -> Result<V
         | Work::Leave(_) => None,
     };
     // A cache needs its pinned versions. It also serves its previous version until it has the manifest of the next.
-    let cached = match report {
+    let cache_roots = match report {
         Some(Report::Cache(report)) => Some(&report.root),
         _ => None,
     };
-    let pinned = if let Work::Cache(work) = work { &work.versions[..] } else { &[] };
-    let cached = cached.into_iter().chain(pinned.iter().map(|version| &version.root));
+    let pinned_versions = if let Work::Cache(work) = work { &work.versions[..] } else { &[] };
+    let cache_roots = cache_roots.into_iter().chain(pinned_versions.iter().map(|version| &version.root));
     // A migration needs the versions that its target keeps and, if it mirrors, the previous version.
-    let mirrored = match work {
+    let migration_roots = match work {
         Work::Migrate(work) => {
             let previous =
                 if let Task::Mirror { previous_root, .. } = work.task() { previous_root.as_ref() } else { None };
@@ -108,8 +110,14 @@ fn roots_of(work: &Work, report: Option<&Report>, journal: &Journal) -> Result<V
         _ => Vec::new(),
     };
     // The version that a copy has produced and verified, according to its journal.
-    let copied = work.operation().map(|job| journal.verified_root(job)).transpose()?.flatten();
-    Ok(assigned.into_iter().chain(cached).chain(mirrored).filter_map(|root| root.parse().ok()).chain(copied).collect())
+    let verified_root = work.operation().map(|job| journal.verified_root(job)).transpose()?.flatten();
+    Ok(assigned_root
+        .into_iter()
+        .chain(cache_roots)
+        .chain(migration_roots)
+        .filter_map(|root| root.parse().ok())
+        .chain(verified_root)
+        .collect())
 }
 
 #[cfg(test)]

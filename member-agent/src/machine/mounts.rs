@@ -485,19 +485,19 @@ impl MountSupervisor {
     /// Keeps the mount served: publishes the state of its process, and starts a new one with backoff whenever none
     /// runs.
     async fn supervise(self) {
-        let mut slot = self.slot.state();
+        let mut slot_state = self.slot.state();
         let mut backoff = Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF);
         loop {
-            self.await_reconnect(&mut slot).await;
-            let current = slot.borrow_and_update().clone();
+            self.await_reconnect(&mut slot_state).await;
+            let current_state = slot_state.borrow_and_update().clone();
             // While a process is connected, only publish its state changes.
-            if let Some(process) = current.process {
-                if current.serving {
+            if let Some(process) = current_state.process {
+                if current_state.serving {
                     backoff.reset();
                     self.replace_if_cut_off(process);
                 }
-                self.publish(current, None);
-                if slot.changed().await.is_err() {
+                self.publish(current_state, None);
+                if slot_state.changed().await.is_err() {
                     return;
                 }
                 continue;
@@ -505,13 +505,13 @@ impl MountSupervisor {
 
             // No process runs, so start one, and back off after it has ended.
             let mut has_served = false;
-            let outcome = self.attempt(&mut slot, &mut has_served).await;
+            let outcome = self.attempt(&mut slot_state, &mut has_served).await;
             // A process connects before it opens its sources and mounts, so connecting is no sign of success.
             if has_served {
                 backoff.reset();
             }
             let problem = outcome.err().map(|error| error.to_string());
-            self.publish(slot.borrow().clone(), problem);
+            self.publish(slot_state.borrow().clone(), problem);
             tokio::time::sleep(backoff.next_delay()).await;
         }
     }
@@ -558,33 +558,33 @@ impl MountSupervisor {
     /// Spawns a mount process and monitors it until it exits. Sets `has_served` if the process served the mount at any
     /// time.
     async fn attempt(&self, slot: &mut watch::Receiver<SlotState>, has_served: &mut bool) -> io::Result<()> {
-        let prepared = self.slot.clone();
-        fluvial_runtime::spawn_blocking(move || prepare(&prepared))
+        let slot_to_prepare = self.slot.clone();
+        fluvial_runtime::spawn_blocking(move || prepare(&slot_to_prepare))
             .await
             .map_err(|_| io::Error::other("the program is shutting down"))??;
         self.slot.begin();
         let mut child = self.shared.starter.spawn(&self.shared.data_dir, &self.slot)?;
         let hello_deadline = tokio::time::sleep(HELLO);
         tokio::pin!(hello_deadline);
-        let mut connected = false;
+        let mut has_connected = false;
         loop {
-            let current = slot.borrow_and_update().clone();
-            connected |= current.process.is_some();
-            *has_served |= current.serving;
-            let problem = current.ended.clone().filter(|problem| !problem.is_empty());
-            self.publish(current, problem);
+            let current_state = slot.borrow_and_update().clone();
+            has_connected |= current_state.process.is_some();
+            *has_served |= current_state.serving;
+            let problem = current_state.ended.clone().filter(|problem| !problem.is_empty());
+            self.publish(current_state, problem);
             tokio::select! {
                 exited = child.wait() => {
                     let status = exited?;
-                    let reported = slot.borrow_and_update().ended.clone().filter(|problem| !problem.is_empty());
-                    return match reported {
+                    let reported_problem = slot.borrow_and_update().ended.clone().filter(|problem| !problem.is_empty());
+                    return match reported_problem {
                         Some(problem) => Err(io::Error::other(problem)),
                         None if status.success() => Ok(()),
                         None => Err(io::Error::other(format!("the mount process ended: {status}"))),
                     };
                 }
                 changed = slot.changed() => if changed.is_err() { return Ok(()) },
-                () = &mut hello_deadline, if !connected => {
+                () = &mut hello_deadline, if !has_connected => {
                     child.start_kill()?;
                     child.wait().await?;
                     return Err(io::Error::new(io::ErrorKind::TimedOut, "the mount process did not send its hello message"));
@@ -598,25 +598,25 @@ impl MountSupervisor {
 /// the directory. Fails if it holds a foreign mount or files.
 fn prepare(slot: &Slot) -> io::Result<()> {
     let directory = &slot.directory;
-    let shown = directory.display();
+    let directory_text = directory.display();
     match device::mounted_at(directory)? {
-        Some(line) if is_mount_of(&line, &slot.source) => {
+        Some(mount) if is_mount_of(&mount, &slot.source) => {
             // The process died. If the agent holds the FUSE device, the next process takes over. Otherwise the dead
             // mount must be removed.
             if slot.has_device() {
                 return Ok(());
             }
-            device::unmount_if(directory, |top| *top == line)?;
+            device::unmount_if(directory, |topmost_mount| *topmost_mount == mount)?;
             if slot.has_placeholder {
                 placeholder::place(directory, &slot.source)?;
             }
         }
-        Some(line) if placeholder::is_placeholder(&line) => {
+        Some(mount) if placeholder::is_placeholder(&mount) => {
             slot.drop_device();
             placeholder::take_over(directory, &slot.source)?;
         }
-        Some(line) => {
-            let message = format!("{shown} is already a mount of {} ({})", line.source, line.fs_type);
+        Some(mount) => {
+            let message = format!("{directory_text} is already a mount of {} ({})", mount.source, mount.fs_type);
             return Err(io::Error::new(io::ErrorKind::AlreadyExists, message));
         }
         None => slot.drop_device(),
@@ -627,9 +627,9 @@ fn prepare(slot: &Slot) -> io::Result<()> {
         return Ok(());
     }
     std::fs::create_dir_all(directory)
-        .map_err(|error| io::Error::new(error.kind(), format!("make directory {shown}: {error}")))?;
+        .map_err(|error| io::Error::new(error.kind(), format!("make directory {directory_text}: {error}")))?;
     if std::fs::read_dir(directory)?.next().is_some() {
-        let message = format!("{shown} is not empty: its contents would be hidden; move them elsewhere");
+        let message = format!("{directory_text} is not empty: its contents would be hidden; move them elsewhere");
         return Err(io::Error::new(io::ErrorKind::DirectoryNotEmpty, message));
     }
     Ok(())

@@ -90,7 +90,7 @@ impl Processes {
     /// # Errors
     /// If the job cannot run on a bare host, its datasets are not mounted in time, or on disk errors.
     pub fn reconcile(&self, work: &ProcessWork, elapsed: Duration) -> Result<ProcessReport, Problem> {
-        let failed = |error: io::Error| {
+        let internal_problem = |error: io::Error| {
             let message = format!("monitor process {}: {}", work.name, chain(&error));
             Problem { reason: Reason::Internal, message, retrying: true }
         };
@@ -99,29 +99,29 @@ impl Processes {
         // Write the job's spec once, and pass a cancellation or the end of a pause on to its supervisor.
         if !folder.join(ORDERS).exists() {
             let spec = JobSpec { hidden: confine::hidden_paths(work), ..JobSpec::of(work, self.user)? };
-            let spec = serde_json::to_string(&spec).map_err(|error| failed(error.into()))?;
-            fs::create_dir_all(&folder).and_then(|()| write(&folder, ORDERS, &spec)).map_err(failed)?;
+            let spec = serde_json::to_string(&spec).map_err(|error| internal_problem(error.into()))?;
+            fs::create_dir_all(&folder).and_then(|()| write(&folder, ORDERS, &spec)).map_err(internal_problem)?;
         }
         if work.cancel {
-            ask_to_stop(&folder, Stop::Cancelled).map_err(failed)?;
+            ask_to_stop(&folder, Stop::Cancelled).map_err(internal_problem)?;
         }
         if folder.join(PAUSE).exists() {
-            fs::remove_file(folder.join(PAUSE)).map_err(failed)?;
+            fs::remove_file(folder.join(PAUSE)).map_err(internal_problem)?;
         }
         // Check liveness before the result: the job may finish in between.
-        let alive = is_alive(&folder).map_err(failed)?;
+        let has_supervisor = is_alive(&folder).map_err(internal_problem)?;
         let runs = runs(&folder);
-        if let Some(end) = ended(&folder).map_err(failed)? {
-            return Ok(end);
+        if let Some(final_report) = ended(&folder).map_err(internal_problem)? {
+            return Ok(final_report);
         }
         let phase = if runs > 0 { ProcessPhase::Running } else { ProcessPhase::Waiting };
         // Check the mounts here too. The hub waits for them only before it assigns the job, and not after this machine
         // has restarted.
-        let will_run = !alive && !work.cancel && runs <= work.retries;
+        let will_run = !has_supervisor && !work.cancel && runs <= work.retries;
         let lacks_mount = will_run && !mount_points(work).all(is_mounted);
 
         // Start a supervisor if none runs, unless the agent is shutting down or a mount is missing.
-        if !alive && !self.ending.load(Ordering::Relaxed) {
+        if !has_supervisor && !self.ending.load(Ordering::Relaxed) {
             if lacks_mount && elapsed > MOUNT_TIMEOUT {
                 let message = "its datasets could not be mounted again, so it was not restarted".to_owned();
                 return Err(Problem { reason: Reason::NotMounted, message, retrying: false });
@@ -129,7 +129,7 @@ impl Processes {
                 let message = "waiting for its datasets to be mounted".to_owned();
                 return Ok(ProcessReport { phase, message, ..ProcessReport::default() });
             }
-            self.start(&folder).map_err(failed)?;
+            self.start(&folder).map_err(internal_problem)?;
         }
         let message = if runs > 1 { format!("run {runs}") } else { String::new() };
         Ok(ProcessReport { phase, message, ..ProcessReport::default() })

@@ -220,10 +220,10 @@ impl Volumes {
     ) -> Result<Self, Error> {
         let Stores { ledger, blocks, link, .. } = stores;
         let file = data_dir.join(FILE);
-        let persisted: Vec<Volume> = if file.exists() {
+        let persisted_volumes: Vec<Volume> = if file.exists() {
             let text = files::read_public(&file).map_err(Error::File)?;
-            let damaged = |problem| Error::Damaged { file: file.display().to_string(), problem };
-            json::decode(text.as_bytes()).map_err(damaged)?.value
+            let damage_error = |problem| Error::Damaged { file: file.display().to_string(), problem };
+            json::decode(text.as_bytes()).map_err(damage_error)?.value
         } else {
             Vec::new()
         };
@@ -250,7 +250,7 @@ impl Volumes {
             cancel,
         };
         let volumes = Self { shared: Arc::new(shared) };
-        for volume in persisted {
+        for volume in persisted_volumes {
             volumes.follow(volume);
         }
         Ok(volumes)
@@ -323,14 +323,14 @@ impl Volumes {
         Ok(Some(directory))
     }
 
-    /// Mounts a dataset at a directory and waits until it is served. After the deadline `until` the call fails, but
+    /// Mounts a dataset at a directory and waits until it is served. After `deadline` the call fails, but
     /// mounting continues in the background.
     async fn mount(
         &self,
         dataset: DatasetName<'_>,
         directory: &Path,
         Options { writable, fs_group }: Options,
-        until: Instant,
+        deadline: Instant,
     ) -> Result<Volume, Error> {
         let directory = mounts::resolve(directory).await?;
         let (namespace, name) = dataset;
@@ -338,13 +338,13 @@ impl Volumes {
         // Reuse the volume at this directory if it has the same dataset. If there is none, persist and start one.
         let mut state = {
             let _guard = self.shared.staging_lock.lock().await;
-            let existing = self
+            let existing_volume = self
                 .shared
                 .staged()
                 .get(&directory)
                 .map(|staged| (staged.volume.dataset(), staged.volume_status.clone()));
-            match existing {
-                Some((other, state)) if other == full_name => state,
+            match existing_volume {
+                Some((staged_dataset, state)) if staged_dataset == full_name => state,
                 Some((dataset, _)) => {
                     return Err(Error::Taken { directory: directory.display().to_string(), dataset });
                 }
@@ -363,7 +363,7 @@ impl Volumes {
         };
 
         // Wait for the mount. A closed channel means that the volume's task has ended.
-        let mounted = tokio::time::timeout_at(until, state.wait_for(|state| state.mounted)).await;
+        let mounted = tokio::time::timeout_at(deadline, state.wait_for(|state| state.mounted)).await;
         match mounted.map(|mounted| mounted.is_ok()) {
             Ok(true) => {
                 let volume_of = |staged: &Staged| staged.volume.clone();
@@ -391,17 +391,17 @@ impl Volumes {
         };
         // If only extra mounts of this dataset remain, remove them too, because the kubelet will not unstage them.
         if siblings.iter().all(Volume::is_extra) {
-            for extra in siblings {
-                self.remove_mount(&extra).await?;
+            for extra_volume in siblings {
+                self.remove_mount(&extra_volume).await?;
                 // Remove the mount point and its parent, unless another dataset still uses the parent.
-                for created in extra.directory.ancestors().take(2) {
-                    let _ = std::fs::remove_dir(created);
+                for created_dir in extra_volume.directory.ancestors().take(2) {
+                    let _ = std::fs::remove_dir(created_dir);
                 }
-                if extra.writable {
+                if extra_volume.writable {
                     // The last writes may not have been reported yet. So change the dataset's entry in `written`, from
                     // which the hub learns that pods have written.
                     self.shared.written.send_modify(|written| {
-                        written.entry(extra.dataset.cache_id()).or_default().push('.');
+                        written.entry(extra_volume.dataset.cache_id()).or_default().push('.');
                     });
                 }
             }

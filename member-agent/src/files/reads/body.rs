@@ -112,8 +112,8 @@ impl Chunks {
     /// The next chunk; `None` at the end.
     pub(super) async fn next(&mut self) -> Result<Option<Bytes>, ReadError> {
         self.read_ahead();
-        let Some(read) = self.started.pop_front() else { return Ok(None) };
-        let data = finish(read, &self.reader).await?;
+        let Some(read_task) = self.started.pop_front() else { return Ok(None) };
+        let data = finish(read_task, &self.reader).await?;
         let offset = self.sent;
         self.sent += data.len() as u64;
         // The cache verifies its complete files itself. So hashing starts only once a chunk has come from elsewhere,
@@ -122,10 +122,10 @@ impl Chunks {
             && !self.reader.is_checked()
         {
             while hasher.count() < offset {
-                let earlier = hasher.count()..offset.min(hasher.count() + PART_BYTES);
+                let unhashed_range = hasher.count()..offset.min(hasher.count() + PART_BYTES);
                 let reader = self.reader.clone();
-                let read = fluvial_runtime::spawn(async move { reader.read(earlier).await });
-                hasher.update(&finish(AbortOnDropHandle::new(read), &self.reader).await?);
+                let read_task = fluvial_runtime::spawn(async move { reader.read(unhashed_range).await });
+                hasher.update(&finish(AbortOnDropHandle::new(read_task), &self.reader).await?);
             }
             hasher.update(&data);
             if self.sent == self.length && *digest != Digest::from_bytes(*hasher.finalize().as_bytes()) {

@@ -316,18 +316,18 @@ impl View {
     /// Reads a range from the first source or copy that delivers it. Returns its index in `places`, and the data.
     async fn read(&self, path: &RelativePath, file: &File, range: Range<u64>) -> Result<(usize, Bytes), ReadError> {
         // Skip the sources and copies that have delivered wrong contents for this file, unless all of them have.
-        let is_trusted = |at: &usize| !self.files.wrong_files.contains_key(&(self.places[*at].key, file.digest));
-        let mut order: Vec<usize> = (0..self.places.len()).filter(is_trusted).collect();
-        if order.is_empty() {
-            order.extend(0..self.places.len());
+        let is_trusted = |index: &usize| !self.files.wrong_files.contains_key(&(self.places[*index].key, file.digest));
+        let mut place_indexes: Vec<usize> = (0..self.places.len()).filter(is_trusted).collect();
+        if place_indexes.is_empty() {
+            place_indexes.extend(0..self.places.len());
         }
-        let health: Vec<&Health> = order.iter().map(|at| &*self.places[*at].health).collect();
+        let health: Vec<&Health> = place_indexes.iter().map(|index| &*self.places[*index].health).collect();
         let attempt = |rank: usize| {
-            let at = order[rank];
-            self.read_at(&self.places[at], path, file, range.clone()).map_ok(move |data| (at, data))
+            let index = place_indexes[rank];
+            self.read_at(&self.places[index], path, file, range.clone()).map_ok(move |data| (index, data))
         };
         let on_outage = |rank: usize, error: Option<&ReadError>| {
-            let place = self.places[order[rank]].endpoints.first().map(|endpoint| endpoint.uri.to_string());
+            let place = self.places[place_indexes[rank]].endpoints.first().map(|endpoint| endpoint.uri.to_string());
             let dataset = &self.version.dataset.name;
             let error = error.map(ToString::to_string);
             tracing::warn!(dataset, place, error, "a place failed or was late: reading from another");
@@ -336,8 +336,10 @@ impl View {
             // Prefer a transient error, so that the reader tries again while some copy is only unreachable.
             let error = errors.into_iter().min_by_key(|error| !error.is_transient());
             // If one was skipped for wrong contents, report that mismatch instead of a permanent error of the others.
-            let has_avoided = order.len() < self.places.len();
-            error.filter(|error| error.is_transient() || !has_avoided).unwrap_or_else(|| ReadError::mismatch(path))
+            let has_skipped_places = place_indexes.len() < self.places.len();
+            error
+                .filter(|error| error.is_transient() || !has_skipped_places)
+                .unwrap_or_else(|| ReadError::mismatch(path))
         })
     }
 
@@ -360,25 +362,28 @@ impl View {
         if digest.is_none_or(|digest| digest == Digest::of(&data)) { Ok(data) } else { Err(ReadError::mismatch(path)) }
     }
 
-    /// Whether the contents of `opened` match the digest of `file`. Only a copy's files of up to `MAX_CHECKED_BYTES`
-    /// with a known digest are checked; all others pass. A file that has passed is not hashed again until it changes.
-    async fn is_intact(&self, place: &Place, file: &File, opened: &fs::File) -> bool {
+    /// Whether the contents of `local_file` match the digest of `file`. Only a copy's files of up to
+    /// `MAX_CHECKED_BYTES` with a known digest are checked; all others pass. A file that has passed is not hashed again
+    /// until it changes.
+    async fn is_intact(&self, place: &Place, file: &File, local_file: &fs::File) -> bool {
         // Only copies have `check_mtime` turned off.
         let is_checked = !place.version.check_mtime && file.size <= MAX_CHECKED_BYTES;
         let Some(digest) = file.digest.filter(|_| is_checked) else { return true };
-        let Ok((found, opened)) = opened.metadata().and_then(|found| Ok((found, opened.try_clone()?))) else {
+        let Ok((metadata, local_file)) =
+            local_file.metadata().and_then(|metadata| Ok((metadata, local_file.try_clone()?)))
+        else {
             return false;
         };
-        let key = (digest, found.ino(), found.ctime(), found.ctime_nsec());
+        let key = (digest, metadata.ino(), metadata.ctime(), metadata.ctime_nsec());
         if self.files.intact_files.get(&key).is_some() {
             return true;
         }
         // The duplicated descriptor shares its offset with the one that the reader gets, so rewind it after hashing.
         let hash = move || {
-            let digest = *blake3::Hasher::new().update_reader(&opened)?.finalize().as_bytes();
-            (&opened).rewind().map(|()| Digest::from_bytes(digest))
+            let digest = *blake3::Hasher::new().update_reader(&local_file)?.finalize().as_bytes();
+            (&local_file).rewind().map(|()| Digest::from_bytes(digest))
         };
-        let is_intact = matches!(fluvial_runtime::spawn_blocking(hash).await, Ok(Ok(found)) if found == digest);
+        let is_intact = matches!(fluvial_runtime::spawn_blocking(hash).await, Ok(Ok(actual)) if actual == digest);
         if is_intact {
             self.files.intact_files.insert(key, ());
         }
@@ -560,7 +565,7 @@ impl Reader {
         };
         // The receiver can reopen a descriptor through /proc with the file's own permissions, bypassing those of its
         // directories. So a file that group or others may write goes only to its owner or to root.
-        let is_safe = |found: fs::Metadata| uid == 0 || uid == found.uid() || found.mode() & 0o022 == 0;
+        let is_safe = |metadata: fs::Metadata| uid == 0 || uid == metadata.uid() || metadata.mode() & 0o022 == 0;
         let file = file.filter(|file| file.metadata().is_ok_and(is_safe));
         // A caller that sets `fetch` passes the file on by a path, and would have to copy it if that path could be
         // written. So reopen the file on a read-only mount.

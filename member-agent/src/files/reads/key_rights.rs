@@ -180,8 +180,8 @@ impl Grants {
             view: view.transpose()?,
             may_list: answer.may_list,
         });
-        let ends = now + STALE.min(Duration::from_millis(answer.valid_ms));
-        *slot = Some(Lease { grant: grant.clone(), refresh_at: Instant::now() + CACHE_TTL, ends });
+        let expires_at = now + STALE.min(Duration::from_millis(answer.valid_ms));
+        *slot = Some(Lease { grant: grant.clone(), refresh_at: Instant::now() + CACHE_TTL, ends: expires_at });
         Ok(grant)
     }
 

@@ -38,19 +38,19 @@ pub(super) async fn list(
     names.sort_by_cached_key(|name| format!("{name}/"));
     let mut entries = Entries::new();
     for name in names {
-        let base = format!("{name}/");
+        let dataset_prefix = format!("{name}/");
         if entries.len() > query.limit {
             break;
         }
         // If the whole dataset falls under one common prefix, list that prefix once. Otherwise list the dataset's
         // files, unless they all sort before `after`.
-        if let Some(common) = query.common_prefix(&base) {
-            if common > query.after.as_str() && entries.last().is_none_or(|(last, _)| last != common) {
-                entries.push((common.to_owned(), None));
+        if let Some(common_prefix) = query.common_prefix(&dataset_prefix) {
+            if common_prefix > query.after.as_str() && entries.last().is_none_or(|(last, _)| last != common_prefix) {
+                entries.push((common_prefix.to_owned(), None));
             }
-        } else if query.after < base || query.after.starts_with(&base) {
+        } else if query.after < dataset_prefix || query.after.starts_with(&dataset_prefix) {
             match grants.listable(access_key, bucket, &name).await {
-                Ok(view) => query.extend(&mut entries, &view, &base).await?,
+                Ok(view) => query.extend(&mut entries, &view, &dataset_prefix).await?,
                 Err(ReadError::NotFound(_)) => {}
                 // Leave out a dataset that may not be listed, unless the query names it.
                 Err(ReadError::Denied(_)) if named_dataset.is_none() => {}
@@ -60,8 +60,8 @@ pub(super) async fn list(
     }
     let has_more = entries.len() > query.limit;
     entries.truncate(query.limit);
-    let next = if has_more { entries.last().map(|(key, _)| key.clone()) } else { None };
-    Ok((entries, next))
+    let next_after = if has_more { entries.last().map(|(key, _)| key.clone()) } else { None };
+    Ok((entries, next_after))
 }
 
 impl Query {
@@ -74,27 +74,28 @@ impl Query {
         Some(&key[..self.prefix.len() + rest.find(&self.delimiter)? + self.delimiter.len()])
     }
 
-    /// Appends the keys and common prefixes of one dataset to `entries`. `base` is the dataset's name with a slash.
-    /// Stops at one entry more than the limit, which shows that another page follows.
-    async fn extend(&self, entries: &mut Entries, view: &View, base: &str) -> Result<(), ReadError> {
+    /// Appends the keys and common prefixes of one dataset to `entries`. `dataset_prefix` is the dataset's name with a
+    /// slash. Stops at one entry more than the limit, which shows that another page follows.
+    async fn extend(&self, entries: &mut Entries, view: &View, dataset_prefix: &str) -> Result<(), ReadError> {
         // With the delimiter `/`, a directory below the prefix becomes a common prefix, so it need not be entered.
-        let fold_beyond = if self.delimiter == "/" { self.prefix.len().saturating_sub(base.len()) } else { usize::MAX };
+        let fold_beyond =
+            if self.delimiter == "/" { self.prefix.len().saturating_sub(dataset_prefix.len()) } else { usize::MAX };
         // Start after `after`, but not before the prefix or the dataset. Appending NUL yields the smallest string that
         // sorts after a key.
-        let mut from = format!("{}\0", self.after).max(self.prefix.clone()).max(base.to_owned());
+        let mut start_key = format!("{}\0", self.after).max(self.prefix.clone()).max(dataset_prefix.to_owned());
         while entries.len() <= self.limit
-            && let Some(below) = from.strip_prefix(base)
-            && let Some((path, file)) = view.first_from(below, fold_beyond).await?
+            && let Some(start_path) = start_key.strip_prefix(dataset_prefix)
+            && let Some((path, file)) = view.first_from(start_path, fold_beyond).await?
         {
-            let key = format!("{base}{path}");
+            let key = format!("{dataset_prefix}{path}");
             if !key.starts_with(&self.prefix) {
                 break;
             }
-            if let Some(common) = self.common_prefix(&key) {
-                from = successor_of_prefix(common);
-                entries.extend((common > self.after.as_str()).then(|| (common.to_owned(), None)));
+            if let Some(common_prefix) = self.common_prefix(&key) {
+                start_key = successor_of_prefix(common_prefix);
+                entries.extend((common_prefix > self.after.as_str()).then(|| (common_prefix.to_owned(), None)));
             } else {
-                from = format!("{key}\0");
+                start_key = format!("{key}\0");
                 entries.push((key, file.map(|file| (file, etag(&file, view.version.rewrites)))));
             }
         }

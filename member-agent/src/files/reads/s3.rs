@@ -89,8 +89,9 @@ fn answer(view: &View, file: &File, part: Option<i32>, request: &HeaderMap) -> S
     }
     let tag = etag(file, view.version.rewrites);
     let answer = Answer::decide(file, &tag, |name| request.get(name)?.to_str().ok());
-    let header = |(name, value): (&'static str, String)| Some((HeaderName::from_static(name), value.try_into().ok()?));
-    let headers: HeaderMap = answer.headers(file, &tag).into_iter().filter_map(header).collect();
+    let to_header =
+        |(name, value): (&'static str, String)| Some((HeaderName::from_static(name), value.try_into().ok()?));
+    let headers: HeaderMap = answer.headers(file, &tag).into_iter().filter_map(to_header).collect();
     let mut error = S3Error::new(match answer {
         Answer::Whole | Answer::Part(_) => return Ok((answer, headers)),
         Answer::NotModified => S3ErrorCode::NotModified,
@@ -144,22 +145,22 @@ impl Api {
     ) -> S3Result<(dto::ListObjectsOutput, Option<String>)> {
         // Fetch one page of entries.
         let max_keys = input.max_keys.unwrap_or(MAX_KEYS).min(MAX_KEYS);
-        let negative = |_| ReadError::Invalid(format!("max-keys is {max_keys}; it must not be negative"));
+        let negative_error = |_| ReadError::Invalid(format!("max-keys is {max_keys}; it must not be negative"));
         let query = Query {
             prefix: input.prefix.unwrap_or_default(),
             delimiter: input.delimiter.clone().unwrap_or_default(),
             after: input.marker.unwrap_or_default(),
-            limit: usize::try_from(max_keys).map_err(negative)?,
+            limit: usize::try_from(max_keys).map_err(negative_error)?,
         };
-        let (entries, next) = listing::list(&self.grants, access_key, &input.bucket, &query).await?;
+        let (entries, next_marker) = listing::list(&self.grants, access_key, &input.bucket, &query).await?;
         // A namespace that the user may not read gets the same error as one that does not exist.
-        if entries.is_empty()
+        let has_no_readable_dataset = entries.is_empty()
             && self
                 .grants
                 .readable(access_key, "", &format!("{}/", input.bucket))
                 .await
-                .is_ok_and(|keys| keys.is_empty())
-        {
+                .is_ok_and(|keys| keys.is_empty());
+        if has_no_readable_dataset {
             let message = format!(
                 "namespace {:?} has no dataset that you may read: the form is s3://NAMESPACE/DATASET/PATH",
                 input.bucket
@@ -190,15 +191,15 @@ impl Api {
             prefix: Some(encode(query.prefix)),
             delimiter: input.delimiter.map(encode),
             marker: Some(encode(query.after)),
-            next_marker: next.clone().map(encode),
-            is_truncated: Some(next.is_some()),
+            next_marker: next_marker.clone().map(encode),
+            is_truncated: Some(next_marker.is_some()),
             max_keys: Some(max_keys),
             contents: Some(objects),
             common_prefixes: Some(prefixes),
             encoding_type: input.encoding_type,
             ..Default::default()
         };
-        Ok((page, next))
+        Ok((page, next_marker))
     }
 }
 
@@ -212,12 +213,12 @@ impl S3 for Api {
         let mut chunks =
             Chunks::new(view.open(path, file).await, answer.body(&file).unwrap_or_default(), self.budget.clone());
         // Read the first chunk before responding, while an error can still be sent as a proper response.
-        let first = chunks.next().await?;
-        let rest = futures::stream::try_unfold(chunks, |mut chunks| async move {
+        let first_chunk = chunks.next().await?;
+        let later_chunks = futures::stream::try_unfold(chunks, |mut chunks| async move {
             Ok::<_, ReadError>(chunks.next().await?.map(|chunk| (chunk, chunks)))
         });
-        let rest = rest.inspect_err(|error| tracing::warn!(%error, "a download was interrupted"));
-        let body = Some(dto::StreamingBlob::wrap(futures::stream::iter(first.map(Ok)).chain(rest)));
+        let later_chunks = later_chunks.inspect_err(|error| tracing::warn!(%error, "a download was interrupted"));
+        let body = Some(dto::StreamingBlob::wrap(futures::stream::iter(first_chunk.map(Ok)).chain(later_chunks)));
         let output = dto::GetObjectOutput { body, content_range: answer.content_range(&file), ..Default::default() };
         Ok(S3Response::with_headers(output, headers))
     }
@@ -256,18 +257,18 @@ impl S3 for Api {
         } = request.input.clone();
         // Serve the request as a version 1 listing. A continuation token is the percent-encoded last key of the
         // previous page.
-        let resumed =
+        let resume_key =
             continuation_token.as_ref().map(|token| percent_decode_str(token).decode_utf8_lossy().into_owned());
-        let marker = resumed.or_else(|| start_after.clone());
+        let marker = resume_key.or_else(|| start_after.clone());
         let input =
             dto::ListObjectsInput { bucket, prefix, delimiter, encoding_type, max_keys, marker, ..Default::default() };
-        let (page, next) = self.list(access_key(&request)?, input).await?;
-        let count = page.contents.as_ref().map_or(0, Vec::len) + page.common_prefixes.as_ref().map_or(0, Vec::len);
+        let (page, next_marker) = self.list(access_key(&request)?, input).await?;
+        let key_count = page.contents.as_ref().map_or(0, Vec::len) + page.common_prefixes.as_ref().map_or(0, Vec::len);
         Ok(S3Response::new(dto::ListObjectsV2Output {
             start_after: start_after.map(|text| encode(page.encoding_type.as_ref(), text)),
             continuation_token,
-            next_continuation_token: next.as_deref().map(escape),
-            key_count: i32::try_from(count).ok(),
+            next_continuation_token: next_marker.as_deref().map(escape),
+            key_count: i32::try_from(key_count).ok(),
             name: page.name,
             prefix: page.prefix,
             delimiter: page.delimiter,

@@ -85,20 +85,22 @@ impl Server {
         let budget = Arc::new(Semaphore::new(body::BUDGET));
         let service = s3::service(grants.clone(), budget.clone());
         // The results of these tasks are ignored, because each client reports the failure of its own connection.
-        let mut remote = JoinSet::new();
-        let mut local = JoinSet::new();
+        let mut s3_tasks = JoinSet::new();
+        let mut socket_tasks = JoinSet::new();
         loop {
             let accepted = tokio::select! {
                 () = cancel.cancelled() => break,
-                Some(_) = remote.join_next() => continue,
-                Some(_) = local.join_next() => continue,
-                accepted = self.port.accept(), if remote.len() < MAX_CONNECTIONS => {
-                    accepted.map(|(stream, _)| remote.spawn(serve(stream, service.clone())))
+                Some(_) = s3_tasks.join_next() => continue,
+                Some(_) = socket_tasks.join_next() => continue,
+                accepted = self.port.accept(), if s3_tasks.len() < MAX_CONNECTIONS => {
+                    accepted.map(|(stream, _)| s3_tasks.spawn(serve(stream, service.clone())))
                 }
-                accepted = self.socket.accept(), if local.len() < MAX_CONNECTIONS => {
+                accepted = self.socket.accept(), if socket_tasks.len() < MAX_CONNECTIONS => {
                     let grants = grants.clone();
                     let budget = budget.clone();
-                    accepted.map(|stream| local.spawn(async move { socket::serve(stream, &grants, &budget).await }))
+                    accepted.map(|stream| {
+                        socket_tasks.spawn(async move { socket::serve(stream, &grants, &budget).await })
+                    })
                 }
             };
             if let Err(error) = accepted {
@@ -106,8 +108,8 @@ impl Server {
                 tokio::time::sleep(ACCEPT_PAUSE).await;
             }
         }
-        remote.shutdown().await;
-        local.shutdown().await;
+        s3_tasks.shutdown().await;
+        socket_tasks.shutdown().await;
     }
 }
 

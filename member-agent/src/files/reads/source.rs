@@ -54,22 +54,23 @@ impl Sources {
         file: &File,
         range: Range<u64>,
     ) -> Result<Bytes, ReadError> {
-        let (backend, below) = self.locate(path)?;
+        let (backend, source_path) = self.locate(path)?;
         // Compare modification times in the form in which this backend stores them.
         let file = &File { mtime_ns: backend.capabilities().stored_time(file.mtime_ns), ..*file };
-        let matches = |entry: &Entry| matches!(entry, Entry::File(found) if version.matches(file, found));
+        let matches_version = |entry: &Entry| matches!(entry, Entry::File(actual) if version.matches(file, actual));
         let length = range.end - range.start;
         // A small, whole file is fetched together with its metadata.
         if length == file.size && length <= PART_BYTES {
-            let (found, data) = backend.fetch(&below, length).await.map_err(|error| failed(path, error))?;
-            return if matches(&found.entry) { Ok(data) } else { Err(ReadError::changed(path)) };
+            let (source_entry, data) =
+                backend.fetch(&source_path, length).await.map_err(|error| failed(path, error))?;
+            return if matches_version(&source_entry.entry) { Ok(data) } else { Err(ReadError::changed(path)) };
         }
         // The remembered tag may be out of date, so try a second time with a fresh one.
         for _ in 0..2 {
-            let stat = async { backend.stat(&below).await.map(|Found { entry, tag, .. }| (entry, tag)) };
+            let stat = async { backend.stat(&source_path).await.map(|Found { entry, tag, .. }| (entry, tag)) };
             let (entry, tag) = self.known.get_or_insert_async(path, stat).await.map_err(|error| failed(path, error))?;
-            if matches(&entry) {
-                match backend.read(&below, Some(&tag), range.start, length).await {
+            if matches_version(&entry) {
+                match backend.read(&source_path, Some(&tag), range.start, length).await {
                     Err(TransferError::Changed { .. }) => {}
                     read => return read.map_err(|error| failed(path, error)),
                 }

@@ -57,19 +57,19 @@ impl Trees {
 
     /// The first entry of a directory whose name is at least `name`.
     async fn seek(&self, directory: BlockHash, name: &str) -> Result<Option<PageEntry>, ReadError> {
-        let mut current = Some(directory);
+        let mut current_block = Some(directory);
         // The next block to the right, in which the search continues if all entries of a page sort before `name`.
-        let mut following = None;
-        while let Some(hash) = current {
+        let mut next_block = None;
+        while let Some(hash) = current_block {
             match &*self.node(hash).await? {
                 Node::Page(entries) => match entries.get(entries.partition_point(|entry| entry.name.as_str() < name)) {
                     Some(entry) => return Ok(Some(entry.clone())),
-                    None => current = following.take(),
+                    None => current_block = next_block.take(),
                 },
                 Node::Index { children, .. } => {
-                    let at = children.partition_point(|child| child.first.as_str() <= name).saturating_sub(1);
-                    current = children.get(at).map(|child| child.block.hash);
-                    following = children.get(at + 1).map(|child| child.block.hash).or(following);
+                    let index = children.partition_point(|child| child.first.as_str() <= name).saturating_sub(1);
+                    current_block = children.get(index).map(|child| child.block.hash);
+                    next_block = children.get(index + 1).map(|child| child.block.hash).or(next_block);
                 }
             }
         }
@@ -87,9 +87,9 @@ impl Trees {
         let mut remaining_names: Vec<String> = path.rsplit('/').map(str::to_owned).collect();
         let mut directories = vec![(root.block(), RelativePath::root())];
         let mut links_followed = 0;
-        while let (Some(name), Some((directory, above))) = (remaining_names.pop(), directories.last()) {
+        while let (Some(name), Some((directory, parent_path))) = (remaining_names.pop(), directories.last()) {
             // `join` refuses `..`, `.` and empty names, which the target of a link may contain.
-            let Ok(path) = above.join(&name) else {
+            let Ok(path) = parent_path.join(&name) else {
                 match name.as_str() {
                     ".." => _ = directories.pop(),
                     "" | "." => {}
@@ -110,68 +110,73 @@ impl Trees {
         Ok(None)
     }
 
-    /// Returns the entry of a directory with the smallest S3 key that is at least `from`. An entry's key is its name,
-    /// followed by a slash if it is a directory.
-    async fn seek_key(&self, directory: BlockHash, from: &str) -> Result<Option<PageEntry>, ReadError> {
-        let mut best: Option<PageEntry> = None;
-        // A directory's key ends in a slash, so its name can sort before `from` while its key sorts after `from`. Of
-        // such directories, the one with the longest name has the smallest key.
-        for (at, _) in from.match_indices(|letter| letter <= '/') {
-            best = self.get(directory, &from[..at]).await?.filter(|entry| key(entry).as_str() >= from).or(best);
+    /// Returns the entry of a directory with the smallest S3 key that is at least `min_key`. An entry's key is its
+    /// name, followed by a slash if it is a directory.
+    async fn seek_key(&self, directory: BlockHash, min_key: &str) -> Result<Option<PageEntry>, ReadError> {
+        let mut best_entry: Option<PageEntry> = None;
+        // A directory's key ends in a slash, so its name can sort before `min_key` while its key sorts after `min_key`.
+        // Of such directories, the one with the longest name has the smallest key.
+        for (name_end, _) in min_key.match_indices(|letter| letter <= '/') {
+            best_entry = self
+                .get(directory, &min_key[..name_end])
+                .await?
+                .filter(|entry| key(entry).as_str() >= min_key)
+                .or(best_entry);
         }
 
-        // Scan the names from `from` on. A key never sorts before its name, so stop at the first name beyond the best
-        // key.
-        let mut name = from.to_owned();
+        // Scan the names from `min_key` on. A key never sorts before its name, so stop at the first name beyond the
+        // best key.
+        let mut name = min_key.to_owned();
         while let Some(entry) = self.seek(directory, &name).await? {
-            let best_key = best.as_ref().map(key);
-            if entry.name < name || best_key.as_ref().is_some_and(|best| entry.name > *best) {
+            let best_key = best_entry.as_ref().map(key);
+            if entry.name < name || best_key.as_ref().is_some_and(|best_key| entry.name > *best_key) {
                 break;
             }
             name = format!("{}\0", entry.name);
-            if best_key.is_none_or(|best| key(&entry) < best) {
-                best = Some(entry);
+            if best_key.is_none_or(|best_key| key(&entry) < best_key) {
+                best_entry = Some(entry);
             }
         }
-        Ok(best)
+        Ok(best_entry)
     }
 
-    /// The first file whose path is at least `from`, in byte order. A non-empty directory is not entered if its path,
-    /// with the trailing slash, is longer than `fold_beyond` bytes. Its path is then returned without a file.
+    /// The first file whose path is at least `min_path`, in byte order. A non-empty directory is not entered if its
+    /// path, with the trailing slash, is longer than `fold_beyond` bytes. Its path is then returned without a file.
     pub(super) async fn first_from(
         &self,
         root: Root,
-        from: &str,
+        min_path: &str,
         fold_beyond: usize,
     ) -> Result<Option<(String, Option<File>)>, ReadError> {
         // Directories to search, innermost last: block, path, and the smallest key of interest in it.
-        let mut open = vec![(root.block(), String::new(), from.to_owned())];
-        while let Some((directory, path, from)) = open.pop() {
-            // Look up the first component of `from`. The rest of `from` applies only inside a directory of exactly that
-            // name.
-            let (name, below) = from.split_at(from.find('/').map_or(from.len(), |at| at + 1));
+        let mut search_stack = vec![(root.block(), String::new(), min_path.to_owned())];
+        while let Some((directory, path, min_path)) = search_stack.pop() {
+            // Look up the first component of `min_path`. The rest of `min_path` applies only inside a directory of
+            // exactly that name.
+            let (name, inner_min_path) =
+                min_path.split_at(min_path.find('/').map_or(min_path.len(), |slash| slash + 1));
             let Some(entry) = self.seek_key(directory, name).await? else { continue };
             let key = key(&entry);
-            let full = format!("{path}{key}");
-            let below = if key == name { below } else { "" };
+            let full_path = format!("{path}{key}");
+            let inner_min_path = if key == name { inner_min_path } else { "" };
             match entry.item {
-                Item::File(file) => return Ok(Some((full, Some(file)))),
+                Item::File(file) => return Ok(Some((full_path, Some(file)))),
                 // A link that leads to a file is listed as that file. Any other link is skipped.
-                Item::Symlink { .. } => match self.file(root, &full).await? {
-                    Some((_, file)) => return Ok(Some((full, Some(file)))),
-                    None => open.push((directory, path, format!("{key}\0"))),
+                Item::Symlink { .. } => match self.file(root, &full_path).await? {
+                    Some((_, file)) => return Ok(Some((full_path, Some(file)))),
+                    None => search_stack.push((directory, path, format!("{key}\0"))),
                 },
                 Item::Directory { block, .. } => {
                     // Continue after this directory later. "0" is the character after "/", so this skips all keys
                     // inside it.
-                    open.push((directory, path, format!("{}0", entry.name)));
-                    if block.totals.files == 0 || open.len() > MAX_DEPTH {
+                    search_stack.push((directory, path, format!("{}0", entry.name)));
+                    if block.totals.files == 0 || search_stack.len() > MAX_DEPTH {
                         continue;
                     }
-                    if full.len() > fold_beyond && below.is_empty() {
-                        return Ok(Some((full, None)));
+                    if full_path.len() > fold_beyond && inner_min_path.is_empty() {
+                        return Ok(Some((full_path, None)));
                     }
-                    open.push((block.hash, full, below.to_owned()));
+                    search_stack.push((block.hash, full_path, inner_min_path.to_owned()));
                 }
             }
         }

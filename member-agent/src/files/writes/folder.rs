@@ -256,21 +256,23 @@ impl Target for Folder {
 
     /// Starts an upload in a temporary file. The file gets the owner and mode of the one that it replaces, or inherits
     /// them from its directory.
-    async fn create(&self, path: RelativePath, new: NewFile) -> Result<Box<dyn Draft>, Problem> {
+    async fn create(&self, path: RelativePath, new_file: NewFile) -> Result<Box<dyn Draft>, Problem> {
         let temporary = self.run(move |tree| {
             // Missing parent directories are created only at the commit, so that a failed upload leaves none behind.
             let (ancestor, ancestor_attr) = tree.admit_replacing(&path)?;
             let mut attrs = match if_present(tree.directory.stat(&path))? {
-                Some(old) if old.kind == EntryKind::Directory => return Err(ErrorKind::IsADirectory.into()),
-                Some(_) if new.exclusive => return Err(ErrorKind::AlreadyExists.into()),
-                Some(old) if old.kind == EntryKind::File => CreateAttrs { mode: old.mode, owner: old.owner },
+                Some(old_attr) if old_attr.kind == EntryKind::Directory => return Err(ErrorKind::IsADirectory.into()),
+                Some(_) if new_file.exclusive => return Err(ErrorKind::AlreadyExists.into()),
+                Some(old_attr) if old_attr.kind == EntryKind::File => {
+                    CreateAttrs { mode: old_attr.mode, owner: old_attr.owner }
+                }
                 _ => inherited(&ancestor_attr, 0o644),
             };
-            attrs.mode = new.mode.unwrap_or(attrs.mode) & 0o777;
+            attrs.mode = new_file.mode.unwrap_or(attrs.mode) & 0o777;
             let name = child(&ancestor, &temporary_name())?;
-            let how = OpenMode { write: true, exclusive: true, ..OpenMode::default() };
-            let file = tree.directory.create(&name, attrs, how)?;
-            Ok(Temporary { tree, file, name, path, exclusive: new.exclusive })
+            let exclusive_write = OpenMode { write: true, exclusive: true, ..OpenMode::default() };
+            let file = tree.directory.create(&name, attrs, exclusive_write)?;
+            Ok(Temporary { tree, file, name, path, exclusive: new_file.exclusive })
         });
         Ok(Box::new(temporary.await?))
     }

@@ -144,8 +144,8 @@ impl Target for Store {
 
     /// Starts an upload, and reserves memory for one of its parts. The object keeps the mode of the one that it
     /// replaces, unless the request sets a mode.
-    async fn create(&self, path: RelativePath, new: NewFile) -> Result<Box<dyn Draft>, Problem> {
-        let size = new.size.unwrap_or(0);
+    async fn create(&self, path: RelativePath, new_file: NewFile) -> Result<Box<dyn Draft>, Problem> {
+        let size = new_file.size.unwrap_or(0);
         let mtime_ns = Timestamp::now().as_nanosecond().try_into().unwrap_or(i64::MAX);
         let file = File { size, mtime_ns, mode: 0o644, digest: None };
         let mut uploader = Uploader::new(self.backend.clone(), path.clone(), file, Attributes::default());
@@ -154,24 +154,25 @@ impl Target for Store {
             return Err(problem(Reason::Invalid, format!("{size} bytes are more than an object can have")));
         }
         // Reserve memory for one part, or for the whole file if that is smaller, but no more than the whole budget.
-        let mib = new.size.unwrap_or(part_bytes).min(part_bytes).div_ceil(MIB).min(BUFFERED_MIB as u64);
-        let memory = self.buffers.clone().try_acquire_many_owned(mib as u32);
-        let memory = memory.map_err(|_| problem(Reason::Busy, "other uploads take all of the agent's buffers"))?;
+        let mib = new_file.size.unwrap_or(part_bytes).min(part_bytes).div_ceil(MIB).min(BUFFERED_MIB as u64);
+        let memory_permit = self.buffers.clone().try_acquire_many_owned(mib as u32);
+        let memory_permit =
+            memory_permit.map_err(|_| problem(Reason::Busy, "other uploads take all of the agent's buffers"))?;
 
         // Check the path, and choose the mode.
-        let ((), old) = futures::try_join!(self.admit_file(&path), self.object(&path))?;
-        let mode = match old.map(|found| found.entry) {
-            Some(_) if new.exclusive => return Err(io_problem(ErrorKind::AlreadyExists)),
-            Some(Entry::File(old)) => old.mode,
+        let ((), old_object) = futures::try_join!(self.admit_file(&path), self.object(&path))?;
+        let mode = match old_object.map(|object| object.entry) {
+            Some(_) if new_file.exclusive => return Err(io_problem(ErrorKind::AlreadyExists)),
+            Some(Entry::File(old_object)) => old_object.mode,
             _ => file.mode,
         };
-        uploader.file.mode = new.mode.unwrap_or(mode) & 0o777;
+        uploader.file.mode = new_file.mode.unwrap_or(mode) & 0o777;
         Ok(Box::new(Object {
             store: self.clone(),
             uploader,
-            exclusive: new.exclusive,
+            exclusive: new_file.exclusive,
             buffer: Vec::new(),
-            _memory: memory,
+            _memory: memory_permit,
         }))
     }
 

@@ -46,20 +46,20 @@ pub(super) async fn check_links(target: &dyn Target, from: &RelativePath, to: &R
     if to.depth() >= from.depth() || to.is_root() {
         return Ok(());
     }
-    let mut waiting = vec![(from.clone(), to.clone(), target.stat(from.clone()).await?)];
-    let mut searched = 0;
-    while let Some((from, to, kind)) = waiting.pop() {
+    let mut unchecked_entries = vec![(from.clone(), to.clone(), target.stat(from.clone()).await?)];
+    let mut searched_count = 0;
+    while let Some((from, to, kind)) = unchecked_entries.pop() {
         match kind {
             Kind::Symlink { target } if check_link(&from, &target).is_ok() => {
                 check_link(&to, &target)
                     .map_err(|why| problem(Reason::Invalid, format!("at {:?}, {why}", to.as_str())))?;
             }
-            Kind::Directory if searched < MAX_SEARCHED => {
+            Kind::Directory if searched_count < MAX_SEARCHED => {
                 let entries = target.list(from.clone()).await?;
-                searched += entries.len();
-                let below =
+                searched_count += entries.len();
+                let child_move =
                     |entry: Listed| Some((from.join(&entry.name).ok()?, to.join(&entry.name).ok()?, entry.kind));
-                waiting.extend(entries.into_iter().filter_map(below));
+                unchecked_entries.extend(entries.into_iter().filter_map(child_move));
             }
             _ => {}
         }

@@ -41,27 +41,31 @@ impl Uploads {
         self.open.locked()
     }
 
-    /// Starts an upload. It reslots any earlier upload with the same key.
+    /// Starts an upload. It replaces any earlier upload with the same key.
     pub(super) async fn begin(
         &self,
         key: String,
         target: Arc<dyn Target>,
         path: RelativePath,
-        new: NewFile,
+        new_file: NewFile,
     ) -> Result<(), Problem> {
         let permit = self.slots.clone().try_acquire_owned();
         let permit =
             permit.map_err(|_| problem(Reason::Busy, format!("the agent has {MAX_UPLOADS} uploads under way")))?;
-        let upload =
-            Upload { draft: target.create(path, new).await?, size: new.size, written: 0, early: BTreeMap::new() };
+        let upload = Upload {
+            draft: target.create(path, new_file).await?,
+            size: new_file.size,
+            written: 0,
+            early: BTreeMap::new(),
+        };
         let (sender, chunks) = mpsc::channel(CHUNKS_IN_FLIGHT);
         fluvial_runtime::spawn(async move {
             upload.run(chunks).await;
             drop(permit);
         });
-        let mut open = self.open();
-        open.retain(|_, sender| !sender.is_closed());
-        open.insert(key, sender);
+        let mut open_uploads = self.open();
+        open_uploads.retain(|_, sender| !sender.is_closed());
+        open_uploads.insert(key, sender);
         Ok(())
     }
 
@@ -95,15 +99,15 @@ impl Upload {
     /// discarded. All waiting chunks receive the failure.
     async fn run(mut self, mut chunks: mpsc::Receiver<Chunk>) {
         let mut failure = None;
-        while let Ok(Some(Chunk { offset, data, commit, done })) =
+        while let Ok(Some(Chunk { offset, data, commit, done: reply })) =
             tokio::time::timeout(IDLE_TIMEOUT, chunks.recv()).await
         {
             if let Err(problem) = self.take(offset, data, commit).await {
-                failure = Some((done, problem));
+                failure = Some((reply, problem));
                 break;
             }
             // The hub may have stopped waiting for this chunk, so a failed send is ignored.
-            let _ = done.send(Ok(()));
+            let _ = reply.send(Ok(()));
             if commit {
                 return;
             }
@@ -111,9 +115,9 @@ impl Upload {
         if let Err(problem) = self.draft.discard().await {
             tracing::warn!(error = problem.message, "failed to remove an unfinished upload");
         }
-        if let Some((done, problem)) = failure {
-            let waiting = std::iter::from_fn(|| chunks.try_recv().ok().map(|chunk| chunk.done));
-            waiting.chain([done]).for_each(|done| drop(done.send(Err(problem.clone()))));
+        if let Some((reply, problem)) = failure {
+            let waiting_replies = std::iter::from_fn(|| chunks.try_recv().ok().map(|chunk| chunk.done));
+            waiting_replies.chain([reply]).for_each(|reply| drop(reply.send(Err(problem.clone()))));
         }
     }
 
@@ -125,8 +129,8 @@ impl Upload {
             return Err(problem(Reason::Invalid, format!("{size} bytes were announced, but {end} were sent")));
         }
         self.early.insert(offset, data);
-        while let Some(next) = self.early.first_entry().filter(|next| *next.key() <= self.written) {
-            let (offset, data) = next.remove_entry();
+        while let Some(next_chunk) = self.early.first_entry().filter(|next_chunk| *next_chunk.key() <= self.written) {
+            let (offset, data) = next_chunk.remove_entry();
             // Skip the bytes that were written already, which a repeated request sends again.
             let data = data.slice((self.written - offset).min(data.len() as u64) as usize..);
             let length = data.len() as u64;

@@ -155,29 +155,30 @@ impl node_server::Node for Node {
         let volume = required("volume_id", &request.volume_id)?;
         let target = PathBuf::from(required("target_path", &request.target_path)?);
         check(request.volume_capability.as_slice())?;
-        let mut staged = PathBuf::from(required("staging_target_path", &request.staging_target_path)?);
+        let mut source_dir = PathBuf::from(required("staging_target_path", &request.staging_target_path)?);
 
         // A pod that writes gets the dataset's writable mount, if there is one.
         if let Some(dataset) = dataset(volume)
             && wants_write_access(&request)
         {
-            let writable = self.volumes.stage_writable(dataset, &self.writable).await;
-            staged = writable.map_err(|error| refused(&error))?.unwrap_or(staged);
+            let writable_dir = self.volumes.stage_writable(dataset, &self.writable).await;
+            source_dir = writable_dir.map_err(|error| refused(&error))?.unwrap_or(source_dir);
         }
 
         // A pod that cannot use the staged mount, for example because of its `fsGroup`, gets an extra one.
         let volumes = self.volumes.clone();
-        let directory = staged.clone();
+        let directory = source_dir.clone();
         let group = fs_group(request.volume_capability.as_ref())?;
-        if let Some(extra) = blocking(move || Ok(volumes.extra_mount(&directory, group))).await? {
+        if let Some(extra_mount) = blocking(move || Ok(volumes.extra_mount(&directory, group))).await? {
             // A running pod keeps the mount that it started with.
-            let published = target.clone();
-            if blocking(move || own_mount(&published)).await?.is_some() {
+            let target_dir = target.clone();
+            if blocking(move || own_mount(&target_dir)).await?.is_some() {
                 return Ok(Response::new(NodePublishVolumeResponse {}));
             }
-            staged = self.volumes.stage_extra(&extra, &self.writable).await.map_err(|error| refused(&error))?;
+            source_dir =
+                self.volumes.stage_extra(&extra_mount, &self.writable).await.map_err(|error| refused(&error))?;
         }
-        blocking(move || Ok(publish(&staged, &target))).await??;
+        blocking(move || Ok(publish(&source_dir, &target))).await??;
         Ok(Response::new(NodePublishVolumeResponse {}))
     }
 
@@ -199,11 +200,12 @@ impl node_server::Node for Node {
         required("volume_id", &volume_id)?;
         let path = PathBuf::from(required("volume_path", &volume_path)?);
         let mount_point = path.clone();
-        let line = blocking(move || own_mount(&mount_point)).await?;
-        let state =
-            dataset(&volume_id).zip(line).and_then(|(dataset, line)| self.volumes.volume_status(dataset, &line));
-        let missing = || Status::not_found(format!("volume {volume_id} is not at {volume_path}"));
-        let state = state.ok_or_else(missing)?;
+        let mount_entry = blocking(move || own_mount(&mount_point)).await?;
+        let state = dataset(&volume_id)
+            .zip(mount_entry)
+            .and_then(|(dataset, mount_entry)| self.volumes.volume_status(dataset, &mount_entry));
+        let not_found = || Status::not_found(format!("volume {volume_id} is not at {volume_path}"));
+        let state = state.ok_or_else(not_found)?;
         // Ask for the usage only while a process serves the mount, because `statvfs` would block otherwise.
         let usage = if state.mounted {
             usage(&blocking(move || Ok(statvfs(&path)?)).await?)

@@ -110,16 +110,16 @@ const END_HEADERS: u8 = 4;
 const PADDED_OR_WITH_PRIORITY: u8 = 0x28;
 
 /// Forwards client frames, replacing every `:authority` with `localhost`.
-async fn rewrite_authority(mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unpin) -> io::Result<()> {
+async fn rewrite_authority(mut client: impl AsyncRead + Unpin, mut server: impl AsyncWrite + Unpin) -> io::Result<()> {
     let mut preface = [0; PREFACE];
-    from.read_exact(&mut preface).await?;
-    to.write_all(&preface).await?;
+    client.read_exact(&mut preface).await?;
+    server.write_all(&preface).await?;
     let mut decoder = Decoder::new();
     let mut encoder = Encoder::new();
     loop {
         let mut head = [0; HEAD];
-        match from.read_exact(&mut head).await {
-            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return to.shutdown().await,
+        match client.read_exact(&mut head).await {
+            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return server.shutdown().await,
             read => read?,
         };
         // A frame header begins with a 24-bit length, a type byte and a flags byte.
@@ -128,7 +128,7 @@ async fn rewrite_authority(mut from: impl AsyncRead + Unpin, mut to: impl AsyncW
             return Err(io::Error::other(format!("frame of {length} bytes is too large")));
         }
         let mut payload = vec![0; length];
-        from.read_exact(&mut payload).await?;
+        client.read_exact(&mut payload).await?;
         let (frame_type, flags) = (head[3], head[4]);
         if frame_type == HEADERS {
             // gRPC clients send headers in a single frame, without padding or priority.
@@ -145,8 +145,8 @@ async fn rewrite_authority(mut from: impl AsyncRead + Unpin, mut to: impl AsyncW
             let length = u32::try_from(payload.len()).map_err(io::Error::other)?.to_be_bytes();
             head[..3].copy_from_slice(&length[1..]);
         }
-        to.write_all(&head).await?;
-        to.write_all(&payload).await?;
-        to.flush().await?;
+        server.write_all(&head).await?;
+        server.write_all(&payload).await?;
+        server.flush().await?;
     }
 }

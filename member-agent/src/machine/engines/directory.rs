@@ -85,11 +85,12 @@ impl EngineDirectory {
         }
 
         // Choose a random block of ports that no other dataset's engine on this node has.
-        let others = entries(&self.0.join("..")).filter_map(|other| read_identity(&other.path()));
-        let taken: BTreeSet<u16> = others.map(|other| other.port).collect();
-        let mut blocks: Vec<u16> = PORT_RANGE.step_by(PORTS.into()).filter(|port| !taken.contains(port)).collect();
-        rand::seq::SliceRandom::shuffle(&mut blocks[..], &mut rand::rng());
-        let (port, reservation) = reserve_free(blocks)
+        let other_identities = entries(&self.0.join("..")).filter_map(|other| read_identity(&other.path()));
+        let taken_ports: BTreeSet<u16> = other_identities.map(|other| other.port).collect();
+        let mut free_blocks: Vec<u16> =
+            PORT_RANGE.step_by(PORTS.into()).filter(|port| !taken_ports.contains(port)).collect();
+        rand::seq::SliceRandom::shuffle(&mut free_blocks[..], &mut rand::rng());
+        let (port, reservation) = reserve_free(free_blocks)
             .ok_or_else(|| io::Error::other(format!("no {PORTS} free ports are left in {PORT_RANGE:?}")))?;
         let identity = Identity { port, salt: uuid::Uuid::new_v4().to_string(), _reservation: Some(reservation) };
         self.write(IDENTITY, &serde_json::to_string(&identity)?)?;

@@ -89,7 +89,7 @@ impl Prefetch<'_> {
         progress: &watch::Sender<PrefetchProgress>,
     ) -> Result<(), TransferError> {
         let path = range.file.clone();
-        let is_first = range.offset == 0;
+        let is_first_range = range.offset == 0;
         let length = range.length;
         if pass == Pass::Read {
             let read = fluvial_runtime::spawn_blocking(move || range.read()).await.map_err(io::Error::from).flatten();
@@ -105,7 +105,7 @@ impl Prefetch<'_> {
                 Pass::Count => (&mut progress.files_total, &mut progress.bytes_total),
                 Pass::Read => (&mut progress.files_done, &mut progress.bytes_done),
             };
-            *files += u64::from(is_first);
+            *files += u64::from(is_first_range);
             *bytes += length;
         });
         Ok(())
@@ -150,10 +150,10 @@ impl Prefetch<'_> {
         let Entry::File(entry) = &found.entry else { return Vec::new() };
         // The path's hash picks the worker of the first range, so that small files are spread over all workers.
         let hash = *BlockHash::of(found.path.as_str().as_bytes()).as_bytes();
-        let first = u64::from(u16::from_le_bytes([hash[0], hash[1]]));
-        let own =
-            (0..entry.size.div_ceil(RANGE_BYTES).max(1)).filter(|index| (first + index) % self.shares == self.share);
+        let rotation = u64::from(u16::from_le_bytes([hash[0], hash[1]]));
+        let own_indexes =
+            (0..entry.size.div_ceil(RANGE_BYTES).max(1)).filter(|index| (rotation + index) % self.shares == self.share);
         let range = |offset: u64| Range { file: file.to_owned(), offset, length: RANGE_BYTES.min(entry.size - offset) };
-        own.map(|index| range(index * RANGE_BYTES)).collect()
+        own_indexes.map(|index| range(index * RANGE_BYTES)).collect()
     }
 }

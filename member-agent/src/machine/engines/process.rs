@@ -85,7 +85,7 @@ pub(super) async fn stop(directory: &EngineDirectory, role: Role) {
         }
         // Remove JuiceFS's socket. Its path cannot be configured, and JuiceFS removes it only after a clean exit.
         let socket = format!("/tmp/fuse_fd_comm.{group}");
-        if fs::symlink_metadata(&socket).is_ok_and(|found| found.file_type().is_socket()) {
+        if fs::symlink_metadata(&socket).is_ok_and(|metadata| metadata.file_type().is_socket()) {
             let _ = fs::remove_file(socket);
         }
     }

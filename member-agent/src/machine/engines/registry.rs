@@ -183,33 +183,33 @@ impl Engines {
         mount.root.contains(&format!("/{uid}/mount"))
     }
 
-    /// Binds the directory with a dataset's socket at the empty directory `at`, read-only.
+    /// Binds the directory with a dataset's socket at the empty directory `target`, read-only.
     ///
     /// # Errors
-    /// If `at` is in use, or mounting is not permitted.
-    pub fn bind_socket(&self, uid: &str, at: &Path) -> io::Result<()> {
-        let from = self.directory(uid).mount_point();
+    /// If `target` is in use, or mounting is not permitted.
+    pub fn bind_socket(&self, uid: &str, target: &Path) -> io::Result<()> {
+        let socket_dir = self.directory(uid).mount_point();
         // Record the path, so that it is unbound when the engine stops, and forget the paths that are no longer bound.
-        self.instance(uid).sockets.send_modify(|bound| {
-            bound.retain(|other| Self::is_socket_at(uid, other));
-            bound.insert(at.to_owned());
+        self.instance(uid).sockets.send_modify(|bound_paths| {
+            bound_paths.retain(|path| Self::is_socket_at(uid, path));
+            bound_paths.insert(target.to_owned());
         });
 
         // Keep an existing bind mount, unless the engine's directory has been recreated since.
-        if Self::is_socket_at(uid, at) && at.metadata()?.ino() == from.metadata()?.ino() {
+        if Self::is_socket_at(uid, target) && target.metadata()?.ino() == socket_dir.metadata()?.ino() {
             return Ok(());
         }
-        Self::unbind_socket(uid, at)?;
+        Self::unbind_socket(uid, target)?;
 
         // Mount only over Fluvial's own placeholder mount or over an empty directory, so that no files are hidden.
-        if !device::mounted_at(at)?.as_ref().is_some_and(placeholder::is_placeholder) {
-            std::fs::create_dir_all(at)?;
-            if at.read_dir()?.next().is_some() {
+        if !device::mounted_at(target)?.as_ref().is_some_and(placeholder::is_placeholder) {
+            std::fs::create_dir_all(target)?;
+            if target.read_dir()?.next().is_some() {
                 return Err(io::ErrorKind::DirectoryNotEmpty.into());
             }
         }
-        device::bind(&from, at)?;
-        device::make_read_only(at)
+        device::bind(&socket_dir, target)?;
+        device::make_read_only(target)
     }
 
     /// Undoes [`Self::bind_socket`], if it was done.

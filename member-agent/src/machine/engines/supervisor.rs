@@ -106,19 +106,20 @@ impl<'a> Supervisor<'a> {
 
         // Create the engine's directory, or reuse the existing one.
         let directory = engines.directory(&work.dataset.uid);
-        let unprepared = |error| fail(format!("prepare {}: {error}", directory.0.display()));
-        let identity = directory.create().map_err(unprepared)?;
-        let prober = Prober::new().map_err(unprepared)?;
+        let prepare_failure = |error| fail(format!("prepare {}: {error}", directory.0.display()));
+        let identity = directory.create().map_err(prepare_failure)?;
+        let prober = Prober::new().map_err(prepare_failure)?;
         engines.data_changed.send_replace(());
         // Components outlive the agent, so some may be installed already. None counts as ready before it is probed.
-        let installed = |role| Some(ComponentReport { role, revision: directory.revision(role)?, ready: false });
+        let installed_component =
+            |role| Some(ComponentReport { role, revision: directory.revision(role)?, ready: false });
         let report = NodeReport {
             node: node.to_owned(),
             revision: work.revision(),
             host: engines.config.host.clone().unwrap_or_else(|| "127.0.0.1".to_owned()),
             port: identity.port,
             directory: directory.0.display().to_string(),
-            components: Role::ALL.into_iter().filter_map(installed).collect(),
+            components: Role::ALL.into_iter().filter_map(installed_component).collect(),
             exits: directory.exits(),
             ..NodeReport::default()
         };
@@ -152,9 +153,10 @@ impl<'a> Supervisor<'a> {
         // else.
         let has_objects =
             self.report.usage.as_ref().is_some_and(|usage| usage.objects.is_some() && usage.cached_bytes > 0);
-        // It is also in use if a reader is attached, or has attached or detached since the last reconcile. All terms
-        // are evaluated, because the last one marks the number of readers as seen.
-        if has_objects | self.readers.has_changed().unwrap_or(false) | (*self.readers.borrow_and_update() > 0) {
+        // It is also in use if a reader is attached, or has attached or detached since the last reconcile.
+        let readers_changed = self.readers.has_changed().unwrap_or(false);
+        let has_readers = *self.readers.borrow_and_update() > 0;
+        if has_objects || readers_changed || has_readers {
             self.last_used = Some(Instant::now());
         }
 
@@ -197,22 +199,22 @@ impl<'a> Supervisor<'a> {
         // Until the engine serves, probe its master, and tell the waiting components whether it is ready.
         let was_serving = self.instance.state.borrow().serving.is_ok();
         let mut problem = (!is_needed).then(|| "the engine's client is starting on this node".to_owned());
-        let mut master = Ok(());
+        let mut master_probe = Ok(());
         if let Some(probe) = &plan.master
             && !was_serving
         {
-            master = self.prober.ask(probe, &self.directory.mount_point()).await.map(drop);
-            self.directory.set_master_ready(master.is_ok()).map_err(|error| chain(&error))?;
+            master_probe = self.prober.ask(probe, &self.directory.mount_point()).await.map(drop);
+            self.directory.set_master_ready(master_probe.is_ok()).map_err(|error| chain(&error))?;
         }
-        if master.is_err() && plan.components.iter().all(|component| component.role != Role::Master) {
+        if master_probe.is_err() && plan.components.iter().all(|component| component.role != Role::Master) {
             problem = Some("waiting for the master".to_owned());
         }
 
         // Start and probe every component, and fail with the first problem.
         for (index, component) in plan.components.iter().enumerate() {
-            let checked = self.check(component).await;
-            self.report.components[index].ready = checked.is_ok();
-            problem = problem.or(checked.err());
+            let readiness = self.check(component).await;
+            self.report.components[index].ready = readiness.is_ok();
+            problem = problem.or(readiness.err());
         }
         problem.map_or(Ok(()), Err)?;
 
@@ -247,12 +249,12 @@ impl<'a> Supervisor<'a> {
         let plan = if is_needed { (self.definition.render)(self.work, &node)? } else { Plan::default() };
 
         // The plan's folders must lie below the allowed root, and outside the directories that are always protected.
-        if let Some(allowed) = self.allowed_folder
-            && let Some(folder) = plan.folders.iter().find(|folder| !is_below(Path::new(folder), allowed))
+        if let Some(allowed_root) = self.allowed_folder
+            && let Some(folder) = plan.folders.iter().find(|folder| !is_below(Path::new(folder), allowed_root))
         {
             return Err(format!(
                 "{folder} is not below {}, the only directory that datasets may use",
-                allowed.display()
+                allowed_root.display()
             ));
         }
         if let Some(folder) = plan.folders.iter().find(|folder| Protected::all().covers(&real_path(Path::new(folder))))
@@ -269,10 +271,10 @@ impl<'a> Supervisor<'a> {
             for folder in
                 plan.folders.iter().filter(|folder| endpoint.uri.is_engine() || *folder == endpoint.uri.path())
             {
-                let refused = |why: &str| format!("a directory in the engine's sources or options is refused: {why}");
-                protected::check(&endpoint.folder_access, Path::new(folder)).map_err(refused)?;
+                let refusal = |why: &str| format!("a directory in the engine's sources or options is refused: {why}");
+                protected::check(&endpoint.folder_access, Path::new(folder)).map_err(refusal)?;
                 if Protected::against(&endpoint.folder_access).overlap(&real_path(Path::new(folder))).is_some() {
-                    return Err(refused(protected::REASON));
+                    return Err(refusal(protected::REASON));
                 }
             }
         }
@@ -285,21 +287,25 @@ impl<'a> Supervisor<'a> {
         let plan = Arc::new(plan);
         let salt = self.identity.salt.clone();
         let directory = self.directory.clone();
-        let report =
-            |one: &Component| ComponentReport { role: one.role, revision: plan.revision(one, &salt), ready: false };
+        let report = |component: &Component| ComponentReport {
+            role: component.role,
+            revision: plan.revision(component, &salt),
+            ready: false,
+        };
         let components: Vec<_> = plan.components.iter().map(report).collect();
-        let failed = |error: io::Error| format!("configure the engine: {}", chain(&error));
+        let configure_error = |error: io::Error| format!("configure the engine: {}", chain(&error));
         for role in Role::ALL.into_iter().rev() {
-            let desired = components.iter().find(|component| component.role == role);
-            if directory.revision(role) != desired.map(|component| component.revision.clone()) {
+            let planned_component = components.iter().find(|component| component.role == role);
+            if directory.revision(role) != planned_component.map(|component| component.revision.clone()) {
                 self.instance.state.send_modify(|state| state.serving = State::default().serving);
-                self.stop(role).await.map_err(failed)?;
+                self.stop(role).await.map_err(configure_error)?;
             }
         }
-        let written = plan.clone();
-        let installed = fluvial_runtime::spawn_blocking(move || directory.install(&written, &salt, &cache)).await;
-        installed.map_err(io::Error::from).flatten().map_err(failed)?;
-        self.directory.remove_old_secrets(&plan, self.secrets).map_err(failed)?;
+        let plan_to_write = plan.clone();
+        let install_result =
+            fluvial_runtime::spawn_blocking(move || directory.install(&plan_to_write, &salt, &cache)).await;
+        install_result.map_err(io::Error::from).flatten().map_err(configure_error)?;
+        self.directory.remove_old_secrets(&plan, self.secrets).map_err(configure_error)?;
         self.report.components = components;
         self.report.folders = plan.folders.clone();
         self.restarts.clear();
@@ -318,16 +324,16 @@ impl<'a> Supervisor<'a> {
     /// Starts a component if necessary, and probes whether it is ready. The error says why it is not.
     async fn check(&mut self, component: &Component) -> Result<(), String> {
         let role = component.role;
-        let mut state = Ok(());
+        let mut readiness = Ok(());
         if self.engines.config.launcher == Launcher::Processes {
-            state = self.keep_running(component).await;
+            readiness = self.keep_running(component).await;
         }
         if let Some(probe) = &component.readiness
-            && state.is_ok()
+            && readiness.is_ok()
         {
-            state = self.prober.ask(probe, &self.directory.mount_point()).await.map(drop);
+            readiness = self.prober.ask(probe, &self.directory.mount_point()).await.map(drop);
         }
-        let Err(error) = state else {
+        let Err(error) = readiness else {
             self.unready_since.remove(&role);
             return Ok(());
         };
@@ -336,8 +342,8 @@ impl<'a> Supervisor<'a> {
         if let Some(cause) = self.restarts.get(&role).and_then(|restart| restart.cause.as_ref()) {
             return Err(format!("the {} exited and is being restarted; its last log line: {cause}", role.as_str()));
         }
-        let is_late = self.unready_since.entry(role).or_insert_with(Instant::now).elapsed() > QUOTE_AFTER;
-        let line = if is_late { self.quote_log(role) } else { None };
+        let is_long_unready = self.unready_since.entry(role).or_insert_with(Instant::now).elapsed() > QUOTE_AFTER;
+        let line = if is_long_unready { self.quote_log(role) } else { None };
         let log = line.map(|line| format!("; its last log line: {line}"));
         Err(format!("the {} is not ready: {error}{}", role.as_str(), log.unwrap_or_default()))
     }
@@ -365,7 +371,8 @@ impl<'a> Supervisor<'a> {
         process::rotate_log(&self.directory, role)?;
         if process::is_running(&self.directory, role) {
             // Forget the restart history once the component has stayed up for a while.
-            self.restarts.retain(|of, restart| *of != role || restart.at.elapsed() < MAX_BACKOFF * 2);
+            self.restarts
+                .retain(|restarted_role, restart| *restarted_role != role || restart.at.elapsed() < MAX_BACKOFF * 2);
             return Ok(());
         }
 
@@ -380,8 +387,8 @@ impl<'a> Supervisor<'a> {
 
         // The first start is immediate, and later ones wait for the backoff.
         let backoff = Backoff::new(FIRST_BACKOFF, MAX_BACKOFF);
-        let first = Restart { at: Instant::now(), delay: Duration::ZERO, backoff, cause: None };
-        let restart = self.restarts.entry(role).or_insert(first);
+        let first_start = Restart { at: Instant::now(), delay: Duration::ZERO, backoff, cause: None };
+        let restart = self.restarts.entry(role).or_insert(first_start);
         restart.cause = cause.or(restart.cause.take());
         if restart.at.elapsed() >= restart.delay {
             restart.at = Instant::now();

@@ -55,22 +55,22 @@ pub fn tiers(configured: &[TierConfig], data_dir: &Path) -> Result<Vec<Tier>, Er
         quota_bytes: None,
         watermarks: Watermarks::default(),
     }];
-    let desired = if configured.is_empty() { &default } else { configured };
+    let configs = if configured.is_empty() { &default } else { configured };
     let mut tiers: Vec<Tier> = Vec::new();
-    for TierConfig { medium, dir, quota_bytes, watermarks } in desired {
-        let shown = || dir.display().to_string();
+    for TierConfig { medium, dir, quota_bytes, watermarks } in configs {
+        let dir_text = || dir.display().to_string();
         if !["MEM", "SSD", "HDD"].contains(&medium.as_str()) {
-            return Err(Error::Medium { dir: shown(), medium: medium.clone() });
+            return Err(Error::Medium { dir: dir_text(), medium: medium.clone() });
         }
-        let failed = |source| Error::Directory { dir: shown(), source };
-        std::fs::create_dir_all(dir).map_err(failed)?;
-        let dir = dir.canonicalize().map_err(failed)?;
+        let directory_error = |source| Error::Directory { dir: dir_text(), source };
+        std::fs::create_dir_all(dir).map_err(directory_error)?;
+        let dir = dir.canonicalize().map_err(directory_error)?;
         if tiers.iter().any(|tier| tier.dir == dir) {
-            return Err(Error::DuplicateDirectory { dir: shown() });
+            return Err(Error::DuplicateDirectory { dir: dir_text() });
         }
         let quota_bytes = match quota_bytes {
             Some(bytes) => *bytes,
-            None => default_quota(&dir, free(&dir).map_err(failed)?),
+            None => default_quota(&dir, free(&dir).map_err(directory_error)?),
         };
         tiers.push(Tier { medium: medium.clone(), dir, quota_bytes, watermarks: *watermarks });
     }

@@ -414,22 +414,22 @@ impl Kubernetes {
     async fn secret(&self, namespace: &str, reference: &SecretKeySelector) -> Result<String, Problem> {
         let SecretKeySelector { name, key, .. } = reference;
         let cache_key = (namespace.to_owned(), name.clone());
-        let text = |data: &BTreeMap<String, ByteString>| String::from_utf8(data.get(key)?.0.clone()).ok();
-        let cached = self
+        let text_value = |data: &BTreeMap<String, ByteString>| String::from_utf8(data.get(key)?.0.clone()).ok();
+        let cached_value = self
             .remembered()
             .secrets
             .get(&cache_key)
-            .filter(|(at, _)| at.elapsed() < SECRET_TTL)
-            .and_then(|(_, data)| text(data));
-        if let Some(value) = cached {
+            .filter(|(read_at, _)| read_at.elapsed() < SECRET_TTL)
+            .and_then(|(_, data)| text_value(data));
+        if let Some(value) = cached_value {
             return Ok(value);
         }
         let secret_object = Api::<Secret>::namespaced(self.client.clone(), namespace).get_opt(name).await;
         let secret_object = secret_object.map_err(|error| self.secret_problem(&error, namespace, name))?;
         let data = secret_object.and_then(|secret| secret.data).unwrap_or_default();
-        let value = text(&data);
+        let value = text_value(&data);
         let mut remembered = self.remembered();
-        remembered.secrets.retain(|_, (at, _)| at.elapsed() < SECRET_TTL);
+        remembered.secrets.retain(|_, (read_at, _)| read_at.elapsed() < SECRET_TTL);
         remembered.secrets.insert(cache_key, (Instant::now(), data));
         value.ok_or_else(|| {
             let message = format!("Secret {namespace}/{name} of this cluster has no text value for key \"{key}\"");
@@ -461,9 +461,9 @@ impl Kubernetes {
     async fn all<R: Resource>(&self, namespace: &str) -> Result<Vec<R>, Problem> {
         let kind = fluvial_operator::resource(&R::INFO);
         let objects = Api::<DynamicObject>::namespaced_with(self.client.clone(), namespace, &kind);
-        let all = objects.list(&ListParams::default()).await.map_err(|error| api_problem(&error))?;
-        let read = |object: &DynamicObject| R::from_value(&serde_json::to_value(object).ok()?).ok();
-        Ok(all.items.iter().filter_map(read).collect())
+        let object_list = objects.list(&ListParams::default()).await.map_err(|error| api_problem(&error))?;
+        let parse = |object: &DynamicObject| R::from_value(&serde_json::to_value(object).ok()?).ok();
+        Ok(object_list.items.iter().filter_map(parse).collect())
     }
 
     /// Checks that a Dataset or DataMigrate of the namespace uses this endpoint with the Secret `name`, for reading or
@@ -487,9 +487,9 @@ impl Kubernetes {
         // Ignore the source's path in the dataset when comparing, because it does not affect where the secrets are
         // sent.
         let is_same = |source: Endpoint| Endpoint { path: endpoint.path.clone(), ..source }.is_same(endpoint);
-        let is_read = datasets.iter().flat_map(mount_endpoints).any(is_same);
+        let is_source = datasets.iter().flat_map(mount_endpoints).any(is_same);
         let (kind, is_used) = match user {
-            User::Reader => (Dataset::INFO.kind, is_read || self.is_moved(namespace, endpoint, &[]).await?),
+            User::Reader => (Dataset::INFO.kind, is_source || self.is_moved(namespace, endpoint, &[]).await?),
             User::Writer => (DataMigrate::INFO.kind, self.is_moved(namespace, endpoint, &datasets).await?),
         };
         if !is_used {
@@ -498,10 +498,10 @@ impl Kubernetes {
             return Err(problem(Reason::AccessDenied, message, true));
         }
         // The list had every Dataset of the namespace, so remember the authorizations for all their sources.
-        let read = datasets.iter().flat_map(mount_endpoints).map(|place| (namespace.to_owned(), User::Reader, place));
+        let keys = datasets.iter().flat_map(mount_endpoints).map(|place| (namespace.to_owned(), User::Reader, place));
         let mut remembered = self.remembered();
         remembered.allowed.retain(|_, at| at.elapsed() < ALLOWED);
-        remembered.allowed.extend(read.chain([request_key]).map(|allowed| (allowed, Instant::now())));
+        remembered.allowed.extend(keys.chain([request_key]).map(|key| (key, Instant::now())));
         Ok(())
     }
 

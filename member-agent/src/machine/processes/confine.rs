@@ -55,14 +55,14 @@ pub(super) fn hidden_paths(work: &ProcessWork) -> Vec<PathBuf> {
             paths.push(directory);
         }
     }
-    let granted: Vec<_> = outermost(work.folder_access.granted().unwrap_or_default()).map(real_path).collect();
-    let system: Vec<_> = file_view::system_paths().iter().map(|path| real_path(path)).collect();
+    let granted_folders: Vec<_> = outermost(work.folder_access.granted().unwrap_or_default()).map(real_path).collect();
+    let system_dirs: Vec<_> = file_view::system_paths().iter().map(|path| real_path(path)).collect();
     // Also hide the work's `hidden_folders` that the job would see as part of a system directory such as `/usr`. A
     // folder stays visible if hiding it would hide a system directory or any part of a granted folder.
     paths.extend(work.hidden_folders.iter().map(|folder| real_path(Path::new(folder))).filter(|folder| {
-        let is_inside_system_path = system.iter().any(|path| folder.starts_with(path));
-        let contains_needed_path = system.iter().chain(&granted).any(|path| path.starts_with(folder));
-        let is_inside_granted = granted.iter().any(|path| folder.starts_with(path));
+        let is_inside_system_path = system_dirs.iter().any(|path| folder.starts_with(path));
+        let contains_needed_path = system_dirs.iter().chain(&granted_folders).any(|path| path.starts_with(folder));
+        let is_inside_granted = granted_folders.iter().any(|path| folder.starts_with(path));
         is_inside_system_path && !contains_needed_path && !is_inside_granted
     }));
     paths.retain(|path| !path.starts_with(protected::PROC) && path.to_str().is_some());
@@ -161,31 +161,40 @@ impl Namespaces {
         let home = std::path::absolute(home)?;
         unshare(CloneFlags::CLONE_NEWNS | CloneFlags::CLONE_NEWPID | CloneFlags::CLONE_NEWIPC).map_err(unavailable)?;
         // The job's user must be able to traverse the directories that are created below.
-        let mask = umask(Mode::from_bits_truncate(0o022));
+        let old_umask = umask(Mode::from_bits_truncate(0o022));
         // Work from the host's `/proc`, through which open files stay reachable after their paths are hidden.
         chdir(protected::PROC)?;
 
         // Open the home directory and the datasets while their paths are still visible.
-        let mut shown = vec![(File::open(home)?, &spec.own)];
-        for (from, to) in &spec.shows {
-            let unusable =
-                |error| io::Error::other(format!("open the dataset or subPath for {}: {error}", to.display()));
-            shown.push((open_part(from).map_err(unusable)?, to));
-            let real = real_path(to);
-            if spec.hidden.iter().any(|hidden| real.starts_with(hidden)) {
-                return Err(io::Error::other(format!("mountPath {} is refused: {}", to.display(), protected::REASON)));
+        let mut binds = vec![(File::open(home)?, &spec.own)];
+        for (source, target) in &spec.shows {
+            let open_error =
+                |error| io::Error::other(format!("open the dataset or subPath for {}: {error}", target.display()));
+            binds.push((open_part(source).map_err(open_error)?, target));
+            let real_target = real_path(target);
+            if spec.hidden.iter().any(|hidden| real_target.starts_with(hidden)) {
+                return Err(io::Error::other(format!(
+                    "mountPath {} is refused: {}",
+                    target.display(),
+                    protected::REASON
+                )));
             }
             // Create mount points below `/opt` now. Images often expect their data there, and `/opt` may become
             // read-only below.
-            if real.starts_with("/opt") && real == *to && !real.iter().any(|name| name == "..") && from.is_dir() {
-                fs::create_dir_all(real)?;
+            if real_target.starts_with("/opt")
+                && real_target == *target
+                && !real_target.iter().any(|name| name == "..")
+                && source.is_dir()
+            {
+                fs::create_dir_all(real_target)?;
             }
         }
 
         // A job that is limited to granted folders gets a new root with only those and the system's paths.
-        let granted = spec.folder_access.granted().filter(|granted| !granted.iter().any(|folder| folder == "/"));
-        if let Some(granted) = granted {
-            file_view::change_root(&spec.own, granted)?;
+        let granted_folders =
+            spec.folder_access.granted().filter(|folders| !folders.iter().any(|folder| folder == "/"));
+        if let Some(granted_folders) = granted_folders {
+            file_view::change_root(&spec.own, granted_folders)?;
         }
 
         // Start the init process of the PID namespace, and write-protect the kernel's settings.
@@ -200,26 +209,26 @@ impl Namespaces {
         spec.hidden.iter().map(PathBuf::as_path).chain([Path::new(JOB_MOUNTS)]).try_for_each(cover)?;
         scratch(Path::new(HOMES), 0o755)?;
         let shared_memory = Path::new("/dev/shm");
-        if granted.is_some() || spec.hidden.iter().any(|hidden| hidden == shared_memory) {
+        if granted_folders.is_some() || spec.hidden.iter().any(|hidden| hidden == shared_memory) {
             scratch(shared_memory, 0o1777)?;
         }
-        let mut inside = Self { init, lifeline, mount_table, own_mounts: Vec::new() };
+        let mut sandbox = Self { init, lifeline, mount_table, own_mounts: Vec::new() };
         // Try twice, because covering a mount fails if the host removes it at the same moment.
-        inside.hide_mounts(&spec.namespace).or_else(|_| inside.hide_mounts(&spec.namespace))?;
+        sandbox.hide_mounts(&spec.namespace).or_else(|_| sandbox.hide_mounts(&spec.namespace))?;
 
         // Mount the home directory and the datasets through the descriptors that were opened above.
-        for (from, to) in shown {
-            let to = Path::new("/").join(to);
-            bind(&descriptor(&from), &to, MsFlags::empty())?;
-            inside.own_mounts.push(real_path(&to));
+        for (source, target) in binds {
+            let target = Path::new("/").join(target);
+            bind(&descriptor(&source), &target, MsFlags::empty())?;
+            sandbox.own_mounts.push(real_path(&target));
         }
         chdir("/")?;
-        umask(mask);
+        umask(old_umask);
         // Limit the capabilities, unless the job changes from root to another user, which drops them all anyway.
         if !geteuid().is_root() || spec.user.is_none_or(|(user, _)| user == 0) {
             fluvial_mount::limit_capabilities(&CAPABILITIES).map_err(unavailable)?;
         }
-        Ok(inside)
+        Ok(sandbox)
     }
 
     /// Hides the mounted datasets that belong to a Fluvial namespace other than `namespace`, by mounting an empty file

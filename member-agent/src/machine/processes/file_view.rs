@@ -81,35 +81,35 @@ pub(super) fn change_root(root: &Path, granted: &[String]) -> io::Result<()> {
     scratch(root, 0o755)?;
     let root = &root.canonicalize()?;
     mount(NONE, root, NONE, MsFlags::MS_UNBINDABLE, NONE)?;
-    let inside = |path: &Path| root.join(path.strip_prefix("/").unwrap_or(path));
+    let in_new_root = |path: &Path| root.join(path.strip_prefix("/").unwrap_or(path));
     for (name, mode) in [("proc", 0o555), ("tmp", 0o1777), ("var/tmp", 0o1777)] {
         fs::create_dir_all(root.join(name))?;
         fs::set_permissions(root.join(name), fs::Permissions::from_mode(mode))?;
     }
 
     // Bind-mount the system's paths read-only, and the granted folders and `/dev` writable, each at its real path.
-    let writable = outermost(granted).chain([Path::new("/dev")]).map(|path| (path.to_owned(), true));
-    let named: Vec<_> = system_paths().into_iter().map(|path| (path, false)).chain(writable).collect();
-    let real: BTreeMap<_, _> =
-        named.iter().filter_map(|(path, writes)| Some((path.canonicalize().ok()?, *writes))).collect();
-    for (path, is_writable) in &real {
+    let writable_paths = outermost(granted).chain([Path::new("/dev")]).map(|path| (path.to_owned(), true));
+    let visible_paths: Vec<_> = system_paths().into_iter().map(|path| (path, false)).chain(writable_paths).collect();
+    let writable_by_real_path: BTreeMap<_, _> =
+        visible_paths.iter().filter_map(|(path, writable)| Some((path.canonicalize().ok()?, *writable))).collect();
+    for (path, is_writable) in &writable_by_real_path {
         // Skip a path that the mount of a parent already shows with at least the same access.
-        if path.ancestors().skip(1).any(|above| real.get(above) >= Some(is_writable)) {
+        if path.ancestors().skip(1).any(|ancestor| writable_by_real_path.get(ancestor) >= Some(is_writable)) {
             continue;
         }
-        let at = inside(path);
-        bind(path, &at, MsFlags::MS_REC)?;
+        let mount_point = in_new_root(path);
+        bind(path, &mount_point, MsFlags::MS_REC)?;
         if !is_writable {
-            make_read_only(&at)?;
-            for below in listed_below(&fs::read_to_string("/proc/thread-self/mountinfo")?, &at) {
+            make_read_only(&mount_point)?;
+            for submount in listed_below(&fs::read_to_string("/proc/thread-self/mountinfo")?, &mount_point) {
                 // Ignore a failure: the mount may be gone, or be covered by another mount.
-                let _ = make_read_only(&below.directory);
+                let _ = make_read_only(&submount.directory);
             }
         }
     }
 
     // Enter the new root, and recreate the paths that were symbolic links on the host, such as `/bin`.
-    let links: Vec<_> = named.iter().filter_map(|(path, _)| Some((path, path.canonicalize().ok()?))).collect();
+    let links: Vec<_> = visible_paths.iter().filter_map(|(path, _)| Some((path, path.canonicalize().ok()?))).collect();
     nix::unistd::chroot(root).map_err(|error| failed("change the root directory to", root, error))?;
     for (link, target) in links.into_iter().filter(|(link, _)| link.symlink_metadata().is_err()) {
         // Ignore a failure: without the link, the directory is still available at its real path.

@@ -66,21 +66,25 @@ impl JobSpec {
     /// # Errors
     /// If the job uses pod-only features.
     pub fn of(work: &ProcessWork, user: Option<(u32, u32)>) -> Result<Self, Problem> {
-        let own = Path::new(HOMES).join(&work.operation);
+        let home = Path::new(HOMES).join(&work.operation);
         // Each dataset, or its `subPath`, is bind-mounted from its directory on the host to its mount path.
         let source = |directory: &str, sub_path: &str| match sub_path {
             "" => PathBuf::from(directory),
             sub_path => Path::new(directory).join(sub_path),
         };
         let main_mount = (source(&work.directory, &work.sub_path), PathBuf::from(&work.mount_path));
-        let others = work.others.iter();
-        let others = others.map(|other| (source(&other.directory, &other.sub_path), PathBuf::from(&other.mount_path)));
+        let other_mounts = work.others.iter();
+        let other_mounts =
+            other_mounts.map(|other| (source(&other.directory, &other.sub_path), PathBuf::from(&other.mount_path)));
         let paths = work.others.iter().map(|other| (&other.sub_path, &other.mount_path));
         let paths = paths.chain([(&work.sub_path, &work.mount_path)]);
         let spec = Self {
-            sub_path_mounts: paths.filter(|(sub_path, _)| !sub_path.is_empty()).map(|(_, at)| at.into()).collect(),
-            shows: [main_mount].into_iter().chain(others).collect(),
-            own,
+            sub_path_mounts: paths
+                .filter(|(sub_path, _)| !sub_path.is_empty())
+                .map(|(_, mount_path)| mount_path.into())
+                .collect(),
+            shows: [main_mount].into_iter().chain(other_mounts).collect(),
+            own: home,
             user,
             namespace: work.dataset.namespace.clone(),
             folder_access: work.folder_access.clone(),
@@ -117,14 +121,15 @@ impl JobSpec {
     /// that need a pod.
     fn with_job(self, job: &JobProcessor) -> Result<Self, Problem> {
         let pod = job.pod_spec.clone().unwrap_or_default().0;
-        let list =
-            |of: &Map<String, Value>, name: &str| of.get(name).and_then(Value::as_array).cloned().unwrap_or_default();
-        check_volumes("job.podSpec.volumes", &list(&pod, "volumes"))?;
-        if !list(&pod, "initContainers").is_empty() {
+        let array_field = |object: &Map<String, Value>, name: &str| {
+            object.get(name).and_then(Value::as_array).cloned().unwrap_or_default()
+        };
+        check_volumes("job.podSpec.volumes", &array_field(&pod, "volumes"))?;
+        if !array_field(&pod, "initContainers").is_empty() {
             let why = "is not supported for a host process: set spec.cluster to run it in a Kubernetes cluster";
             return Err(unsupported("job.podSpec.initContainers", why));
         }
-        let containers = list(&pod, "containers");
+        let containers = array_field(&pod, "containers");
         let [Value::Object(container)] = containers.as_slice() else {
             return Err(unsupported(
                 "job.podSpec.containers",
@@ -133,26 +138,32 @@ impl JobSpec {
         };
 
         // Take the command line, the environment and the resources from that container.
-        let at = |field: &str| format!("job.podSpec.containers[0].{field}");
-        let words = |name: &str| list(container, name).iter().filter_map(Value::as_str).map(str::to_owned).collect();
-        let mut command: Vec<String> = words("command");
+        let container_field = |field: &str| format!("job.podSpec.containers[0].{field}");
+        let string_list =
+            |name: &str| array_field(container, name).iter().filter_map(Value::as_str).map(str::to_owned).collect();
+        let mut command: Vec<String> = string_list("command");
         if command.is_empty() {
-            return Err(unsupported(&at("command"), "must be set: a host process cannot use the image's entrypoint"));
-        }
-        command.extend::<Vec<String>>(words("args"));
-        if !list(container, "envFrom").is_empty() {
             return Err(unsupported(
-                &at("envFrom"),
+                &container_field("command"),
+                "must be set: a host process cannot use the image's entrypoint",
+            ));
+        }
+        command.extend::<Vec<String>>(string_list("args"));
+        if !array_field(container, "envFrom").is_empty() {
+            return Err(unsupported(
+                &container_field("envFrom"),
                 "is supported only for pods: list the variables with their values",
             ));
         }
-        let variables: Vec<EnvVar> =
-            list(container, "env").into_iter().filter_map(|variable| serde_json::from_value(variable).ok()).collect();
+        let variables: Vec<EnvVar> = array_field(container, "env")
+            .into_iter()
+            .filter_map(|variable| serde_json::from_value(variable).ok())
+            .collect();
         let resources = container.get("resources").and_then(Value::as_object).cloned().map(ResourceRequirements);
         Ok(Self {
             command,
-            environment: environment(&at("env"), &variables)?,
-            limits: limits(&at("resources"), resources.as_ref())?,
+            environment: environment(&container_field("env"), &variables)?,
+            limits: limits(&container_field("resources"), resources.as_ref())?,
             ignored_resources: ignored(resources.as_ref()),
             working_directory: container.get("workingDir").and_then(Value::as_str).map(PathBuf::from),
             ..self
@@ -170,15 +181,15 @@ fn check_volumes(field: &str, volumes: &[Value]) -> Result<(), Problem> {
 
 /// Collects the names and values of environment variables. Fails for one with `valueFrom`, naming `field` in the error.
 fn environment(field: &str, variables: &[EnvVar]) -> Result<BTreeMap<String, String>, Problem> {
-    let read = |variable: &EnvVar| {
+    let name_and_value = |variable: &EnvVar| {
         let text = |name: &str| variable.0.get(name).and_then(Value::as_str).unwrap_or_default().to_owned();
-        if variable.0.get("valueFrom").is_some_and(|from| !from.is_null()) {
+        if variable.0.get("valueFrom").is_some_and(|source| !source.is_null()) {
             let why = format!("{} has a valueFrom, which only pods support: set its value directly", text("name"));
             return Err(unsupported(field, &why));
         }
         Ok((text("name"), text("value")))
     };
-    variables.iter().map(read).collect()
+    variables.iter().map(name_and_value).collect()
 }
 
 /// The requested resources other than CPU and memory, such as GPUs. They are ignored: the job sees whatever the host
@@ -192,14 +203,14 @@ fn ignored(resources: Option<&ResourceRequirements>) -> BTreeSet<String> {
 /// the error.
 fn limits(field: &str, resources: Option<&ResourceRequirements>) -> Result<Limits, Problem> {
     let Some(limits) = resources.and_then(|resources| resources.0.get("limits")) else { return Ok(Limits::default()) };
-    let amount = |name: &str, read: fn(&Quantity) -> Option<u64>| match limits.get(name) {
+    let amount = |name: &str, convert: fn(&Quantity) -> Option<u64>| match limits.get(name) {
         None | Some(Value::Null) => Ok(None),
-        Some(given) => {
-            let amount = serde_json::from_value::<Quantity>(given.clone()).ok().as_ref().and_then(read);
+        Some(value) => {
+            let amount = serde_json::from_value::<Quantity>(value.clone()).ok().as_ref().and_then(convert);
             let amount = amount.filter(|amount| *amount > 0);
             amount
                 .map(Some)
-                .ok_or_else(|| unsupported(field, &format!("limits.{name}: {given} is not a valid quantity")))
+                .ok_or_else(|| unsupported(field, &format!("limits.{name}: {value} is not a valid quantity")))
         }
     };
     Ok(Limits { cpu_millis: amount("cpu", Quantity::millis)?, memory_bytes: amount("memory", Quantity::bytes)? })

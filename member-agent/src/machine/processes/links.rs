@@ -12,19 +12,19 @@ const MAX_ENTRIES: usize = 20_000;
 /// On a slow source, the search ends after this time even if it has covered fewer entries.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Returns a warning about the first symbolic link that leads out of `part`, the `subPath` directory that the job sees
-/// at `mount_path`.
+/// Returns a warning about the first symbolic link that leads out of `sub_path_dir`, the `subPath` directory that the
+/// job sees at `mount_path`.
 ///
 /// The search is best effort: it also returns `None` if it runs out of time or entries, or cannot read an entry's type.
-pub(super) fn warning(part: &Path, mount_path: &Path) -> Option<String> {
+pub(super) fn warning(sub_path_dir: &Path, mount_path: &Path) -> Option<String> {
     let deadline = Instant::now() + TIMEOUT;
-    let mut budget = MAX_ENTRIES;
-    let mut directories = VecDeque::from([(PathBuf::from(part), 0)]);
+    let mut entries_left = MAX_ENTRIES;
+    let mut directories = VecDeque::from([(PathBuf::from(sub_path_dir), 0)]);
     while let Some((directory, depth)) = directories.pop_front()
         && Instant::now() < deadline
     {
         for entry in fs::read_dir(directory).into_iter().flatten().map_while(Result::ok) {
-            budget = budget.checked_sub(1)?;
+            entries_left = entries_left.checked_sub(1)?;
             let path = entry.path();
             let kind = entry.file_type().ok()?;
             if kind.is_dir() {
@@ -32,7 +32,7 @@ pub(super) fn warning(part: &Path, mount_path: &Path) -> Option<String> {
             } else if kind.is_symlink()
                 && let Some(target) = fs::read_link(&path).ok().filter(|target| leads_out(target, depth))
             {
-                let path = mount_path.join(path.strip_prefix(part).ok()?);
+                let path = mount_path.join(path.strip_prefix(sub_path_dir).ok()?);
                 return Some(format!(
                     "links that leave the subPath do not work, such as {path:?} to {target:?}: mount the dataset \
                      without subPath"

@@ -277,30 +277,31 @@ fn enter(folder: &Path, spec: &JobSpec) -> io::Result<()> {
         .map_err(|error| describe("make its mounts private", error))?;
 
     // Prepare the job's home directory, with its script.
-    let own = folder.join(OWN);
-    fs::create_dir_all(&own)?;
+    let home = folder.join(OWN);
+    fs::create_dir_all(&home)?;
     if let Some(script) = &spec.script {
         // Write the script elsewhere and rename it into place. An earlier run may have left a link at that path, which
         // a direct write would follow.
         fs::write(folder.join(SCRIPT), script)?;
-        fs::rename(folder.join(SCRIPT), own.join(SCRIPT))?;
+        fs::rename(folder.join(SCRIPT), home.join(SCRIPT))?;
     }
     if let Some((user, group)) = spec.user {
-        chown(&own, Some(Uid::from_raw(user)), Some(Gid::from_raw(group)))?;
+        chown(&home, Some(Uid::from_raw(user)), Some(Gid::from_raw(group)))?;
     }
 
     // Mount the home directory and the datasets. For an isolated job, only check here that the datasets can be opened.
     let is_isolated = !spec.hidden.is_empty();
     if !is_isolated {
-        file_view::bind(&own, &spec.own, MsFlags::empty())?;
+        file_view::bind(&home, &spec.own, MsFlags::empty())?;
     }
-    for (from, to) in &spec.shows {
-        let unusable = |error| io::Error::other(format!("open the dataset or subPath for {}: {error}", to.display()));
+    for (source, target) in &spec.shows {
+        let open_error =
+            |error| io::Error::other(format!("open the dataset or subPath for {}: {error}", target.display()));
         if is_isolated {
-            confine::open_part(from).map_err(unusable)?;
+            confine::open_part(source).map_err(open_error)?;
         } else {
-            fs::metadata(from).map_err(unusable)?;
-            file_view::bind(from, to, MsFlags::empty())?;
+            fs::metadata(source).map_err(open_error)?;
+            file_view::bind(source, target, MsFlags::empty())?;
         }
     }
     set_no_new_privs()?;
@@ -330,15 +331,15 @@ fn run_once(
     }
 
     // Start the command under its resource limits. It is isolated if any paths must be hidden from it.
-    let started = with_limits(folder, spec.limits, move || {
+    let spawned = with_limits(folder, spec.limits, move || {
         if spec.hidden.is_empty() {
             command.spawn().map(|child| (child, None))
         } else {
             confine::spawn(command, folder.join(OWN), spec.clone()).map(|(child, sandbox)| (child, Some(sandbox)))
         }
     });
-    let (mut child, sandbox) = match started {
-        Ok(started) => started,
+    let (mut child, sandbox) = match spawned {
+        Ok(spawned) => spawned,
         Err(error) => {
             let why = format!("start {program}: {error}");
             // The command could not be started, so reset the count of runs.
@@ -349,7 +350,7 @@ fn run_once(
 
     // Wait until it exits or must be terminated, and pause or resume it on request.
     let mut is_paused = false;
-    let ended = loop {
+    let outcome = loop {
         if let Some(status) = child.try_wait()? {
             break Ok(status);
         }
@@ -368,7 +369,7 @@ fn run_once(
     if let Some(sandbox) = sandbox {
         sandbox.end();
     }
-    Ok(ended)
+    Ok(outcome)
 }
 
 /// Calls `spawn` while this process is in the job's control group, so that the children inherit its limits.

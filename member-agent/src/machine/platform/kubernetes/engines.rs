@@ -50,7 +50,7 @@ impl Kubernetes {
     /// work's mounts, engine and settings. Each of those can decide where a secret is sent.
     pub(super) async fn authorize_engine(&self, work: &EngineWork) -> Result<(), Problem> {
         let request_key = EngineWork { topology: None, ..work.clone() };
-        if self.remembered().engines.get(&request_key).is_some_and(|at| at.elapsed() < ALLOWED) {
+        if self.remembered().engines.get(&request_key).is_some_and(|checked_at| checked_at.elapsed() < ALLOWED) {
             return Ok(());
         }
         if !self.is_engine_requested(work).await? {
@@ -62,7 +62,7 @@ impl Kubernetes {
             return Err(problem(Reason::AccessDenied, message, true));
         }
         let mut remembered = self.remembered();
-        remembered.engines.retain(|_, at| at.elapsed() < ALLOWED);
+        remembered.engines.retain(|_, checked_at| checked_at.elapsed() < ALLOWED);
         remembered.engines.insert(request_key, Instant::now());
         Ok(())
     }
@@ -82,8 +82,8 @@ impl Kubernetes {
         // Look for the runtime among the kinds that can select this engine: the engine's own kind, and any kind that
         // selects it without a spec.
         for kind in RUNTIMES {
-            let by_kind_alone = Runtime::new(kind.kind, &work.runtime, &Value::Null).engine;
-            if kind.kind != definition.kind && by_kind_alone.as_ref() != Some(&work.engine) {
+            let default_engine = Runtime::new(kind.kind, &work.runtime, &Value::Null).engine;
+            if kind.kind != definition.kind && default_engine.as_ref() != Some(&work.engine) {
                 continue;
             }
             let object = self.named_object(kind, work).await?;

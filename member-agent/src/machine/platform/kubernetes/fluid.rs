@@ -34,18 +34,18 @@ impl Kubernetes {
         };
         let (loads, kind) = self.loads(work);
         // List by label: RBAC may grant `list` without `get`.
-        let existing = loads.list(&ListParams::default().labels(&format!("{OPERATION}={}", work.operation))).await;
-        let existing = existing.map_err(|error| api_problem(&error))?.items.pop();
-        let existing = match existing {
-            Some(existing) => existing,
+        let load = loads.list(&ListParams::default().labels(&format!("{OPERATION}={}", work.operation))).await;
+        let load = load.map_err(|error| api_problem(&error))?.items.pop();
+        let load = match load {
+            Some(load) => load,
             None => {
-                let desired: DynamicObject = serde_json::from_value(desired_object(work, &dataset.name, &kind))
+                let new_load: DynamicObject = serde_json::from_value(desired_object(work, &dataset.name, &kind))
                     .map_err(|error| problem(Reason::Internal, error.to_string(), false))?;
-                let made = loads.create(&PostParams::default(), &desired).await;
-                made.map_err(|error| refused(&error))?
+                let creation = loads.create(&PostParams::default(), &new_load).await;
+                creation.map_err(|error| refused(&error))?
             }
         };
-        Ok(report(work, &dataset, &existing.data["status"]))
+        Ok(report(work, &dataset, &load.data["status"]))
     }
 
     /// Deletes the Fluid DataLoad.
@@ -87,14 +87,14 @@ fn desired_object(work: &LoadWork, dataset: &str, kind: &ApiResource) -> Value {
 /// Converts the status of Fluid's DataLoad to a report. Fluid reports no progress, so the dataset's cached bytes stand
 /// in for it.
 fn report(work: &LoadWork, dataset: &FluidStatus, status: &Value) -> LoadReport {
-    let last = status["conditions"].as_array().and_then(|conditions| conditions.last());
-    let fluid_message = last.and_then(|condition| condition["message"].as_str()).unwrap_or_default();
+    let last_condition = status["conditions"].as_array().and_then(|conditions| conditions.last());
+    let fluid_message = last_condition.and_then(|condition| condition["message"].as_str()).unwrap_or_default();
     let phase = match status["phase"].as_str() {
         Some("Complete") => LoadPhase::Done,
         Some("Failed") => LoadPhase::Failed,
         _ => LoadPhase::Loading,
     };
-    let failed = || {
+    let failure = || {
         let why = if fluid_message.is_empty() { "no reason given" } else { fluid_message };
         problem(Reason::FluidFailed, format!("Fluid has not loaded it: {why}"), false)
     };
@@ -108,7 +108,7 @@ fn report(work: &LoadWork, dataset: &FluidStatus, status: &Value) -> LoadReport 
         } else {
             String::new()
         },
-        problem: (phase == LoadPhase::Failed).then(failed),
+        problem: (phase == LoadPhase::Failed).then(failure),
         ..LoadReport::default()
     }
 }

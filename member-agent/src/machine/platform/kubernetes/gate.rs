@@ -69,21 +69,24 @@ impl Gate {
 
     /// Resolves a PVC to its dataset, under the name by which the pod is to mount it: `NAME` or `NAME@REF`.
     async fn dataset_of(&self, namespace: &str, claim: &str) -> Result<DatasetKey, Status> {
-        let unreachable = |error: kube::Error| Status::unavailable(format!("ask the API server: {}", chain(&error)));
+        let api_error = |error: kube::Error| Status::unavailable(format!("ask the API server: {}", chain(&error)));
         // The error is retryable, because the PVC may be bound soon.
-        let not_yet = || Status::unavailable(format!("claim {namespace}/{claim} is not (yet) the claim of a dataset"));
+        let not_bound_error =
+            || Status::unavailable(format!("claim {namespace}/{claim} is not (yet) the claim of a dataset"));
         let claims = Api::<PersistentVolumeClaim>::namespaced(self.client.clone(), namespace);
         // The name comes from the pod and becomes part of a URL path, so verify the returned object.
-        let is_requested_claim = |found: &PersistentVolumeClaim| {
-            found.name_any() == claim && found.namespace().as_deref() == Some(namespace)
+        let is_requested_claim = |claim_object: &PersistentVolumeClaim| {
+            claim_object.name_any() == claim && claim_object.namespace().as_deref() == Some(namespace)
         };
-        let found = claims.get_opt(claim).await.map_err(unreachable)?.filter(is_requested_claim).ok_or_else(not_yet)?;
+        let claim_object =
+            claims.get_opt(claim).await.map_err(api_error)?.filter(is_requested_claim).ok_or_else(not_bound_error)?;
         // Follow the PVC to its PersistentVolume, whose handle names the dataset. The cluster must cache that dataset.
-        let volume = found.spec.as_ref().and_then(|spec| spec.volume_name.clone()).ok_or_else(not_yet)?;
-        let volume = Api::<PersistentVolume>::all(self.client.clone()).get_opt(&volume).await.map_err(unreachable)?;
-        let handle = volume.and_then(|volume| handle(&volume, &found.uid()?)).ok_or_else(not_yet)?;
-        let (namespace, name) = csi::dataset(&handle).ok_or_else(not_yet)?;
-        let dataset = self.ledger.cached_dataset(namespace, split_reference(name).0).ok_or_else(not_yet)?;
+        let volume =
+            claim_object.spec.as_ref().and_then(|spec| spec.volume_name.clone()).ok_or_else(not_bound_error)?;
+        let volume = Api::<PersistentVolume>::all(self.client.clone()).get_opt(&volume).await.map_err(api_error)?;
+        let handle = volume.and_then(|volume| handle(&volume, &claim_object.uid()?)).ok_or_else(not_bound_error)?;
+        let (namespace, name) = csi::dataset(&handle).ok_or_else(not_bound_error)?;
+        let dataset = self.ledger.cached_dataset(namespace, split_reference(name).0).ok_or_else(not_bound_error)?;
         Ok(DatasetKey { name: name.to_owned(), ..dataset })
     }
 }
@@ -118,8 +121,8 @@ impl JoinService for Gate {
     /// Authenticates a pod by its token and gets it a certificate from a hub: as an exporter of its namespace's claims,
     /// as a reader of one claim's dataset, or as the agent of its node.
     async fn join(&self, request: Request<v1::JoinRequest>) -> Result<Response<v1::JoinResponse>, Status> {
-        let busy = |_| Status::unavailable("too many pods are joining at once: try again");
-        let _permit = self.permits.try_acquire().map_err(busy)?;
+        let busy_error = |_| Status::unavailable("too many pods are joining at once: try again");
+        let _permit = self.permits.try_acquire().map_err(busy_error)?;
         let v1::JoinRequest { token, csr, node, claim, gives_claims, .. } = request.into_inner();
         let user = self.user(token).await?;
         let namespace =
@@ -139,8 +142,8 @@ impl JoinService for Gate {
             let dataset = self.dataset_of(namespace, &claim).await?;
             let dataset_json = serde_json::to_vec(&dataset).map_err(|error| Status::internal(error.to_string()))?;
             let admission = v1::AdmitNodeRequest { csr, dataset: dataset.uid, ..v1::AdmitNodeRequest::default() };
-            let admitted = self.admit(admission).await?;
-            return Ok(Response::new(v1::JoinResponse { dataset: dataset_json.into(), ..admitted }));
+            let response = self.admit(admission).await?;
+            return Ok(Response::new(v1::JoinResponse { dataset: dataset_json.into(), ..response }));
         }
 
         // A node agent may join only as the node on which it runs.

@@ -97,18 +97,20 @@ impl Installation {
 
         // Restore the identity files that the Secret has. `agent.json` is among them only after a completed join.
         let secret = self.secrets().get(MEMBER).await.map_err(api("read the agent's Secret"))?;
-        let stored: BTreeMap<String, String> = secret.data.unwrap_or_default().into_iter().filter_map(text).collect();
+        let secret_data: BTreeMap<String, String> =
+            secret.data.unwrap_or_default().into_iter().filter_map(text).collect();
         for name in FILES {
-            if let Some(text) = stored.get(name) {
+            if let Some(text) = secret_data.get(name) {
                 write(&data_dir.join(name), name, text).map_err(Error::File)?;
             }
         }
-        if stored.contains_key("agent.json") {
+        if secret_data.contains_key("agent.json") {
             return Ok(());
         }
 
         // Otherwise the agent must join, with the settings in the Secret.
-        let setting = |key| stored.get(key).filter(|text| !text.is_empty()).cloned().ok_or(Error::Incomplete { key });
+        let setting =
+            |key| secret_data.get(key).filter(|text| !text.is_empty()).cloned().ok_or(Error::Incomplete { key });
         let hub = setting("hub")?;
         let token = setting("token");
         // Without a join token, the cluster joins with its service account's token, to a hub that is pinned.
@@ -118,9 +120,9 @@ impl Installation {
         };
         // Identify the cluster by its namespace `kube-system`, as is usual: that namespace lasts as long as the
         // cluster.
-        let system = Api::<Namespace>::all(self.client.clone()).get("kube-system").await;
-        let system = system.map_err(api("look up the namespace kube-system"))?;
-        let cluster = setting("cluster").ok().or_else(|| system.labels().get(NAME_LABEL).cloned());
+        let kube_system = Api::<Namespace>::all(self.client.clone()).get("kube-system").await;
+        let kube_system = kube_system.map_err(api("look up the namespace kube-system"))?;
+        let cluster = setting("cluster").ok().or_else(|| kube_system.labels().get(NAME_LABEL).cloned());
 
         // Save the private key before contacting the hub, so that a pod that dies while joining can retry with it.
         let key = dir.key().map_err(Error::Identity)?.to_pem();
@@ -128,7 +130,7 @@ impl Installation {
         let token = SecretString::from(token);
         let config = JoinConfig { hub, token, data_dir: data_dir.to_owned(), cluster, node: None };
         let registration =
-            Registration { cluster_uid: system.uid().unwrap_or_default(), service_account, timeout: None };
+            Registration { cluster_uid: kube_system.uid().unwrap_or_default(), service_account, timeout: None };
         join::register(config, registration, |reason| tracing::warn!("waiting to join: {reason}")).await?;
         self.store(&dir).await
     }
@@ -187,11 +189,11 @@ impl Installation {
         loop {
             let certificate = std::fs::read(data_dir.join("cert.pem")).ok();
             if saved_certificate != certificate {
-                let stored = match DataDir::open(data_dir) {
+                let store_result = match DataDir::open(data_dir) {
                     Ok(dir) => self.store(&dir).await,
                     Err(error) => Err(Error::Identity(error)),
                 };
-                match stored {
+                match store_result {
                     Ok(()) => saved_certificate = certificate,
                     Err(error) => {
                         tracing::error!(error = &error as &dyn std::error::Error, "cannot save the identity");
@@ -229,10 +231,10 @@ impl Installation {
         for kind in kinds {
             let info = &kind.info;
             let name = format!("{}.{}", info.plural, info.group);
-            let found = definitions.get_opt(&name).await.map_err(api("look up a custom resource definition"))?;
-            let is_ours =
-                |existing: &DynamicObject| existing.labels().get(PART_OF.0).is_some_and(|value| value == PART_OF.1);
-            if !found.as_ref().is_some_and(is_ours) {
+            let installed_crd =
+                definitions.get_opt(&name).await.map_err(api("look up a custom resource definition"))?;
+            let is_fluvials = |crd: &DynamicObject| crd.labels().get(PART_OF.0).is_some_and(|value| value == PART_OF.1);
+            if !installed_crd.as_ref().is_some_and(is_fluvials) {
                 continue;
             }
             let objects = Api::<DynamicObject>::all_with(self.client.clone(), &fluvial_operator::resource(info));

@@ -40,9 +40,9 @@ impl Kubernetes {
     /// permissions.
     pub(super) async fn warn_of_broad_access(&self) {
         let kind = ApiResource::erase::<SelfSubjectAccessReview>(&());
-        let asked = json!({ "spec": { "resourceAttributes": { "verb": "get", "resource": "secrets" } } });
+        let review_spec = json!({ "spec": { "resourceAttributes": { "verb": "get", "resource": "secrets" } } });
         let reviews = Api::<DynamicObject>::all_with(self.client.clone(), &kind);
-        match reviews.create(&PostParams::default(), &DynamicObject::new("", &kind).data(asked)).await {
+        match reviews.create(&PostParams::default(), &DynamicObject::new("", &kind).data(review_spec)).await {
             Ok(review) if review.data["status"]["allowed"] == true => {
                 let grant = command("--all", self.client.default_namespace(), true);
                 tracing::warn!(

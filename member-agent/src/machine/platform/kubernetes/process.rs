@@ -48,32 +48,32 @@ impl Kubernetes {
             return Err(problem(Reason::AccessDenied, message, false));
         }
         let processes = self.processes(namespace);
-        let existing = processes.get_opt(name).await.map_err(|error| api_problem(&error))?;
-        if existing.as_ref().is_some_and(|existing| !belongs_to_work(existing, work)) {
+        let live_object = processes.get_opt(name).await.map_err(|error| api_problem(&error))?;
+        if live_object.as_ref().is_some_and(|live_object| !belongs_to_work(live_object, work)) {
             let message = format!("the cluster has another DataProcess {name} in namespace {namespace}");
             return Err(problem(Reason::NameTaken, message, false));
         }
-        if existing.is_none() && has_started {
+        if live_object.is_none() && has_started {
             let message = format!("DataProcess {name} was deleted from the cluster while it was running");
             return Err(problem(Reason::Deleted, message, false));
         }
 
         // Apply the DataProcess if it is missing, must still be cancelled, or must be resumed after a pause.
-        let is_up_to_date = |existing: &DynamicObject| {
-            let spec = &existing.data["spec"];
+        let is_up_to_date = |live_object: &DynamicObject| {
+            let spec = &live_object.data["spec"];
             (!work.cancel || spec["cancel"] == true) && spec["pause"] != true
         };
-        let existing = match existing.filter(is_up_to_date) {
-            Some(existing) => existing,
+        let live_object = match live_object.filter(is_up_to_date) {
+            Some(live_object) => live_object,
             None => {
-                let applied = processes.patch(name, &apply_params(), &Patch::Apply(desired_object(work))).await;
-                applied.map_err(|error| refused(&error))?
+                let patch_result = processes.patch(name, &apply_params(), &Patch::Apply(desired_object(work))).await;
+                patch_result.map_err(|error| refused(&error))?
             }
         };
 
         // Convert its status to a report for the hub.
         let object =
-            serde_json::to_value(&existing).map_err(|error| problem(Reason::Internal, error.to_string(), false))?;
+            serde_json::to_value(&live_object).map_err(|error| problem(Reason::Internal, error.to_string(), false))?;
         let process =
             DataProcess::from_value(&object).map_err(|error| problem(Reason::Internal, error.to_string(), false))?;
         let DataProcessStatus { operation: status, result, .. } = process.status.unwrap_or_default();
@@ -84,8 +84,8 @@ impl Kubernetes {
             OperationPhase::Failed => ProcessPhase::Failed,
             OperationPhase::Cancelled => ProcessPhase::Stopped,
         };
-        let failed = (phase == ProcessPhase::Failed).then(|| problem(status.reason, status.message.clone(), false));
-        Ok(ProcessReport { phase, message: status.message, result, problem: failed, ..ProcessReport::default() })
+        let failure = (phase == ProcessPhase::Failed).then(|| problem(status.reason, status.message.clone(), false));
+        Ok(ProcessReport { phase, message: status.message, result, problem: failure, ..ProcessReport::default() })
     }
 
     /// Pauses a job, if it has started.
@@ -125,28 +125,29 @@ impl Kubernetes {
         let end = (offset + u64::from(length)).min(MAX_LOG);
         let mut text = Vec::new();
         for pod in pods {
-            let left = end.saturating_sub(text.len() as u64);
-            if left == 0 {
+            let bytes_left = end.saturating_sub(text.len() as u64);
+            if bytes_left == 0 {
                 break;
             }
             let container = pod.data["spec"]["containers"][0]["name"].as_str().map(str::to_owned);
-            let limit_bytes = i64::try_from(left).ok();
+            let limit_bytes = i64::try_from(bytes_left).ok();
             let params = LogParams { container, limit_bytes, ..LogParams::default() };
             let namespace = pod.namespace().unwrap_or_default();
             let pods = Api::<Pod>::namespaced(self.client.clone(), &namespace);
             // Read as bytes: a log need not be UTF-8, and the limit can split a character.
             match pods.log_stream(&pod.name_any(), &params).await {
                 Ok(log) => {
-                    let read = std::pin::pin!(log).read_to_end(&mut text).await;
-                    read.map_err(|error| problem(Reason::Unreachable, format!("read a pod's log: {error}"), true))?;
+                    let read_result = std::pin::pin!(log).read_to_end(&mut text).await;
+                    read_result
+                        .map_err(|error| problem(Reason::Unreachable, format!("read a pod's log: {error}"), true))?;
                 }
                 // The pod has not started or is gone, so it has no log to add.
                 Err(kube::Error::Api(status)) if [400, 404].contains(&status.code) => {}
                 Err(error) => return Err(self.log_problem(&error, &namespace)),
             }
         }
-        let from = usize::try_from(offset).unwrap_or(usize::MAX).min(text.len());
-        Ok(text.split_off(from))
+        let start = usize::try_from(offset).unwrap_or(usize::MAX).min(text.len());
+        Ok(text.split_off(start))
     }
 }
 

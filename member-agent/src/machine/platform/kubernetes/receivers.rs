@@ -32,15 +32,16 @@ impl Kubernetes {
 
         // Find out whether a DataMigrate in this cluster asks for the sync: one with the same target and dataset.
         let migrations: Vec<DataMigrate> = self.all(&work.dataset.namespace).await?;
-        let same_target = migrations.iter().filter(|migration| self.has_target_of(migration, work));
+        let migrations_to_target = migrations.iter().filter(|migration| self.has_target_of(migration, work));
         let hub_name = |(namespace, name): (&str, &str)| {
             self.remembered().hub_names.get(&(namespace.to_owned(), name.to_owned())).cloned()
         };
-        let datasets: Vec<Option<String>> = same_target.filter_map(DataMigrate::dataset).map(hub_name).collect();
-        let is_asked_here = datasets.iter().flatten().any(|name| *name == work.dataset.name);
+        let hub_names: Vec<Option<String>> =
+            migrations_to_target.filter_map(DataMigrate::dataset).map(hub_name).collect();
+        let is_asked_here = hub_names.iter().flatten().any(|name| *name == work.dataset.name);
         // An agent that has just started may not know the hub's name for a DataMigrate's Dataset yet. That DataMigrate
         // may be the one that asks for this sync, so a refusal is retried.
-        let may_be_asked = !is_asked_here && datasets.contains(&None);
+        let may_be_asked = !is_asked_here && hub_names.contains(&None);
         let retries_refusal = may_be_asked || work.pass.as_ref().is_some_and(|pass| pass.awaits_consent);
         match Box::pin(receiver::reconcile(&self.client, &pod, work, is_asked_here, is_connected)).await {
             Ok(State::Applied) => Ok(()),
