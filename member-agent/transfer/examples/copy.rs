@@ -28,23 +28,25 @@ fn location(uri: &str) -> Location {
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
-    let [id, source, target, state, rest @ ..] = arguments.as_slice() else {
+    let [id, source, target, state_dir, optional_arguments @ ..] = arguments.as_slice() else {
         return Err("usage: copy JOB SOURCE-URI TARGET-URI STATE-DIR [PART-SIZE [HALT-AT]]".into());
     };
-    let state = PathBuf::from(state);
-    std::fs::create_dir_all(&state)?;
+    let state_dir = PathBuf::from(state_dir);
+    std::fs::create_dir_all(&state_dir)?;
     let sources = vec![SourceMount { path: RelativePath::root(), location: location(source) }];
     let mut job = CopyJob::new(id, sources, location(target));
-    if let Some(part_size) = rest.first() {
+    if let Some(part_size) = optional_arguments.first() {
         job.part_size = part_size.parse()?;
     }
-    let halt_at: u64 = rest.get(1).map_or(Ok(u64::MAX), |bytes| bytes.parse())?;
-    let (progress, mut watched) = watch::channel(Progress::default());
-    let journal = Journal::open(state.join("journal.sqlite"))?;
-    let blocks = BlockStore::open(state.join("blocks"))?;
+    let halt_at_bytes: u64 = optional_arguments.get(1).map_or(Ok(u64::MAX), |bytes| bytes.parse())?;
+    let (progress, mut progress_receiver) = watch::channel(Progress::default());
+    let journal = Journal::open(state_dir.join("journal.sqlite"))?;
+    let blocks = BlockStore::open(state_dir.join("blocks"))?;
     let run = copy(job, CopyContext::new(journal, blocks, progress, CancellationToken::new()));
     tokio::pin!(run);
-    let halted = async { watched.wait_for(|progress| progress.bytes_done >= halt_at).await.map(|now| now.clone()) };
+    let halted = async {
+        progress_receiver.wait_for(|progress| progress.bytes_done >= halt_at_bytes).await.map(|now| now.clone())
+    };
     tokio::select! {
         biased;
         Ok(progress) = halted => {

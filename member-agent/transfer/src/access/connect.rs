@@ -123,8 +123,11 @@ impl Trust {
             tls.with_root_certificates(roots)
         } else {
             Arc::make_mut(&mut roots).add_parsable_certificates(self.given.iter().cloned());
-            let chains = WebPkiServerVerifier::builder(roots).build().map_err(|error| error.to_string())?;
-            tls.dangerous().with_custom_certificate_verifier(Arc::new(Verifier { chains, given: self.given.clone() }))
+            let chain_verifier = WebPkiServerVerifier::builder(roots).build().map_err(|error| error.to_string())?;
+            tls.dangerous().with_custom_certificate_verifier(Arc::new(Verifier {
+                chains: chain_verifier,
+                given: self.given.clone(),
+            }))
         };
         let mut tls = tls.with_no_client_auth();
         tls.alpn_protocols = vec![b"http/1.1".to_vec()];
@@ -240,16 +243,16 @@ impl SystemRoots {
     /// Returns the system's CA certificates. Having none is no error, because plain HTTP needs none.
     fn current(&self) -> Arc<RootCertStore> {
         let mut cached = self.0.locked();
-        cached.take_if(|(loaded, _)| loaded.elapsed() > Self::RELOAD_AFTER);
+        cached.take_if(|(loaded_at, _)| loaded_at.elapsed() > Self::RELOAD_AFTER);
         let (_, roots) = cached.get_or_insert_with(|| {
             let mut roots = RootCertStore::empty();
-            let found = rustls_native_certs::load_native_certs();
-            if found.certs.is_empty()
-                && let Some(error) = found.errors.first()
+            let native_certs = rustls_native_certs::load_native_certs();
+            if native_certs.certs.is_empty()
+                && let Some(error) = native_certs.errors.first()
             {
                 tracing::warn!(%error, "cannot load the system's CA certificates: HTTPS requests will fail");
             }
-            roots.add_parsable_certificates(found.certs);
+            roots.add_parsable_certificates(native_certs.certs);
             (Instant::now(), Arc::new(roots))
         });
         roots.clone()

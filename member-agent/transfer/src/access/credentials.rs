@@ -100,7 +100,7 @@ pub(crate) async fn selected_options(
     location: &Location,
     cloud: Cloud,
 ) -> Result<BTreeMap<String, String>, TransferError> {
-    let failed = |failure: Failure| failure.into_error("open", &location.redacted());
+    let open_error = |failure: Failure| failure.into_error("open", &location.redacted());
     let environment = location.command_environment()?;
     // An Azure connection string contains the address of the server, which the plain options then do not show.
     let has_hidden_server = location.option("connection_string").is_some();
@@ -112,22 +112,22 @@ pub(crate) async fn selected_options(
     // A location with the agent's identity reads the cloud's configuration files again whenever it is opened, and they
     // may change. So even a default server must become an explicit option. Any other location needs only the options
     // that differ from the defaults.
-    let defaults = if is_agent || has_hidden_server { None } else { resolve(&mut settings, cloud, "").ok() };
-    let defaults = defaults.map(Resolved::into_options).unwrap_or_default();
+    let default_options = if is_agent || has_hidden_server { None } else { resolve(&mut settings, cloud, "").ok() };
+    let default_options = default_options.map(Resolved::into_options).unwrap_or_default();
 
     // Resolve the location again, now with the command's environment.
     settings.host.environment = environment;
     // Drop cached credentials, because the user may have signed in as somebody else since the last command.
     Slot::forget_all(&settings.host, &location.context);
-    let mut options = resolve(&mut settings, cloud, "").map_err(failed)?.into_options();
+    let mut options = resolve(&mut settings, cloud, "").map_err(open_error)?.into_options();
     if cloud == Cloud::Aws {
-        let more = if is_agent {
+        let aws_options = if is_agent {
             Box::pin(aws::instance_options(&settings)).await
         } else {
             aws::connection_options(&settings)
         };
-        options.extend(more.map_err(failed)?.into_iter().map(|(name, value)| (name.to_owned(), value)));
+        options.extend(aws_options.map_err(open_error)?.into_iter().map(|(name, value)| (name.to_owned(), value)));
     }
-    options.retain(|name, value| location.option(name).is_none() && defaults.get(name) != Some(&*value));
+    options.retain(|name, value| location.option(name).is_none() && default_options.get(name) != Some(&*value));
     Ok(options)
 }

@@ -54,16 +54,16 @@ fn mount_line(line: &str, directory: &Path) -> Option<MountLine> {
 fn unescape(text: &str) -> String {
     let mut bytes = Vec::with_capacity(text.len());
     let mut rest = text.as_bytes();
-    while let Some((first, after)) = rest.split_first() {
-        let code = after.get(..3).and_then(|digits| std::str::from_utf8(digits).ok());
-        match code.and_then(|digits| u8::from_str_radix(digits, 8).ok()) {
-            Some(code) if *first == b'\\' => {
-                bytes.push(code);
-                rest = &after[3..];
+    while let Some((first, after_first)) = rest.split_first() {
+        let next_three = after_first.get(..3).and_then(|digits| std::str::from_utf8(digits).ok());
+        match next_three.and_then(|digits| u8::from_str_radix(digits, 8).ok()) {
+            Some(escaped_byte) if *first == b'\\' => {
+                bytes.push(escaped_byte);
+                rest = &after_first[3..];
             }
             _ => {
                 bytes.push(*first);
-                rest = after;
+                rest = after_first;
             }
         }
     }

@@ -124,8 +124,8 @@ impl Queue {
     /// Sends a signed request for an action of the SQS JSON API, and returns the answer. The queue's URL is added to
     /// `fields`.
     async fn call(&self, action: &'static str, mut fields: Value) -> Result<Value, QueueError> {
-        let failed = |why: String| QueueError::Failed(format!("{action} at the queue of {}: {why}", self.source));
-        let broken = |error: reqwest::Error| failed(innermost(&error.without_url()));
+        let queue_error = |why: String| QueueError::Failed(format!("{action} at the queue of {}: {why}", self.source));
+        let transport_error = |error: reqwest::Error| queue_error(innermost(&error.without_url()));
 
         // Sign and send the request.
         fields["QueueUrl"] = json!(self.url.as_str());
@@ -135,20 +135,20 @@ impl Queue {
             .header("content-type", "application/x-amz-json-1.0")
             .header("x-amz-target", format!("AmazonSQS.{action}"))
             .header("x-amz-content-sha256", hex_sha256(body.as_bytes()));
-        let (mut head, ()) = request.body(()).map_err(|error| failed(error.to_string()))?.into_parts();
-        let signed = self.signer.sign(action, &mut head).await?;
+        let (mut head, ()) = request.body(()).map_err(|error| queue_error(error.to_string()))?.into_parts();
+        let used_credential = self.signer.sign(action, &mut head).await?;
         let request = self.http.post(server).headers(head.headers).body(body).timeout(TIME_LIMIT);
-        let mut response = request.send().await.map_err(broken)?;
+        let mut response = request.send().await.map_err(transport_error)?;
 
         // Read the response, up to the size limit.
-        let mut bytes = Vec::new();
-        while let Some(chunk) = response.chunk().await.map_err(broken)?
-            && bytes.len() < MAX_RESPONSE
+        let mut response_body = Vec::new();
+        while let Some(chunk) = response.chunk().await.map_err(transport_error)?
+            && response_body.len() < MAX_RESPONSE
         {
-            bytes.extend_from_slice(&chunk);
+            response_body.extend_from_slice(&chunk);
         }
         let status = response.status();
-        let answer = serde_json::from_slice::<Value>(&bytes).unwrap_or_default();
+        let answer = serde_json::from_slice::<Value>(&response_body).unwrap_or_default();
         if status.is_success() && answer.is_object() {
             return Ok(answer);
         }
@@ -158,9 +158,9 @@ impl Queue {
         let code = code.filter(|code| code.len() <= 64 && code.bytes().all(|byte| byte.is_ascii_alphanumeric()));
         if code.is_some_and(|code| code.contains("Token")) {
             // The session token was refused. Discard the credential, so that the next call obtains a new one.
-            let _ = self.signer.refused(&signed);
+            let _ = self.signer.refused(&used_credential);
         }
-        Err(failed(format!(
+        Err(queue_error(format!(
             "{} (HTTP {}); `{QUEUE_OPTION}` must name a queue at which the source's credentials have sqs:ReceiveMessage and \
              sqs:DeleteMessage",
             code.unwrap_or("an unexpected response"),

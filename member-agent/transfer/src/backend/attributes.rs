@@ -256,28 +256,34 @@ impl Limits {
     }
 
     /// Returns the user metadata as the store can hold it. Each entry that is renamed, encoded or left out adds a note.
-    fn fit_metadata(&self, given: &BTreeMap<String, String>, notes: &mut Vec<String>) -> BTreeMap<String, String> {
-        let mut kept = BTreeMap::new();
-        let mut room = self.metadata_bytes - OWN_BYTES;
-        for (name, value) in given {
-            let spelled = self.metadata_name(name);
+    fn fit_metadata(&self, metadata: &BTreeMap<String, String>, notes: &mut Vec<String>) -> BTreeMap<String, String> {
+        let mut fitted_metadata = BTreeMap::new();
+        let mut bytes_left = self.metadata_bytes - OWN_BYTES;
+        for (name, value) in metadata {
+            let stored_name = self.metadata_name(name);
             let is_plain = value.trim() == value && value.bytes().all(|byte| (b' '..=b'~').contains(&byte));
             let value = if is_plain { value.clone() } else { format!("=?UTF-8?B?{}?=", BASE64_STANDARD.encode(value)) };
-            if is_own(&spelled) || kept.contains_key(&spelled) || (spelled != *name && given.contains_key(&spelled)) {
-                notes.push(format!("metadata {name:?} is left out, because the name {spelled:?} is taken"));
+            let is_renamed = stored_name != *name;
+            let is_name_taken = is_own(&stored_name)
+                || fitted_metadata.contains_key(&stored_name)
+                || (is_renamed && metadata.contains_key(&stored_name));
+            if is_name_taken {
+                notes.push(format!("metadata {name:?} is left out, because the name {stored_name:?} is taken"));
                 continue;
             }
             // The prefix of the header's name is included, because MinIO counts it against the limit.
-            let Some(left) = room.checked_sub(self.headers.metadata.len() + spelled.len() + value.len()) else {
+            let Some(bytes_left_after) =
+                bytes_left.checked_sub(self.headers.metadata.len() + stored_name.len() + value.len())
+            else {
                 notes.push(format!("metadata {name:?} is left out: the store allows {} bytes", self.metadata_bytes));
                 continue;
             };
-            room = left;
-            notes.extend((spelled != *name).then(|| format!("metadata {name:?} is renamed to {spelled:?}")));
+            bytes_left = bytes_left_after;
+            notes.extend(is_renamed.then(|| format!("metadata {name:?} is renamed to {stored_name:?}")));
             notes.extend((!is_plain).then(|| format!("the value of metadata {name:?} is encoded as in RFC 2047")));
-            kept.insert(spelled, value);
+            fitted_metadata.insert(stored_name, value);
         }
-        kept
+        fitted_metadata
     }
 }
 
@@ -338,52 +344,52 @@ impl AttributeSupport {
         Some(notes.join("; ")).filter(|message| !message.is_empty())
     }
 
-    /// Reduces attributes to what this store accepts. Returns them with a note on each difference from `given`.
-    fn fit(&self, given: &Attributes) -> (Attributes, Vec<String>) {
+    /// Reduces attributes to what this store accepts. Returns them with a note on each difference from `requested`.
+    fn fit(&self, requested: &Attributes) -> (Attributes, Vec<String>) {
         let limits = self.limits;
-        let mut kept = given.clone();
-        let mut notes: Vec<String> = kept.unread.take().into_iter().collect();
+        let mut fitted = requested.clone();
+        let mut notes: Vec<String> = fitted.unread.take().into_iter().collect();
 
         // Drop the content headers and the storage class that the store does not accept.
-        let forbidden = |c: char| c.is_control() || !(limits.unicode || c.is_ascii());
-        for (name, field) in kept.fields() {
-            if field.take_if(|value| value.len() > MAX_HEADER_BYTES || value.contains(forbidden)).is_some() {
+        let is_forbidden = |c: char| c.is_control() || !(limits.unicode || c.is_ascii());
+        for (name, field) in fitted.fields() {
+            if field.take_if(|value| value.len() > MAX_HEADER_BYTES || value.contains(is_forbidden)).is_some() {
                 notes.push(format!("{name} is left out: it is too long or has characters that the store forbids"));
             }
         }
-        if let Some(class) = kept.storage_class.take_if(|class| self.has_refused_class(class)) {
+        if let Some(class) = fitted.storage_class.take_if(|class| self.has_refused_class(class)) {
             notes.push(format!("its copy does not have the storage class {class}: the store refused that class"));
         }
-        if limits.unpacks_compressed_types && kept.is_compressed_twice() {
+        if limits.unpacks_compressed_types && fitted.is_compressed_twice() {
             notes.push(
                 "the store may decompress its copy for every reader, because gzip is applied to a compressed content type; \
                  add `no-transform` to its Cache-Control"
                     .to_owned(),
             );
         }
-        kept.metadata = limits.fit_metadata(&given.metadata, &mut notes);
+        fitted.metadata = limits.fit_metadata(&requested.metadata, &mut notes);
 
         // Keep the tags that are within the limits, unless the store has refused them before.
-        kept.tags.clear();
-        if limits.tag_punctuation.is_none() && !given.tags.is_empty() {
+        fitted.tags.clear();
+        if limits.tag_punctuation.is_none() && !requested.tags.is_empty() {
             notes.push("its tags are left out: the store has none".to_owned());
-            return (kept, notes);
+            return (fitted, notes);
         }
-        for (key, value) in &given.tags {
-            if kept.tags.len() < MAX_TAGS && limits.takes_tag(key, value) {
-                kept.tags.insert(key.clone(), value.clone());
+        for (key, value) in &requested.tags {
+            if fitted.tags.len() < MAX_TAGS && limits.takes_tag(key, value) {
+                fitted.tags.insert(key.clone(), value.clone());
             } else {
                 notes.push(format!(
                     "tag {key:?} is left out: the store limits the number, length and characters of tags"
                 ));
             }
         }
-        if !kept.tags.is_empty() && self.has_refused_tags(&kept) {
-            kept.tags.clear();
+        if !fitted.tags.is_empty() && self.has_refused_tags(&fitted) {
+            fitted.tags.clear();
             notes.push(
                 "its tags are left out: the store refused them, or the credentials may not write tags".to_owned(),
             );
         }
-        (kept, notes)
+        (fitted, notes)
     }
 }

@@ -53,8 +53,10 @@ impl TransferError {
 
     /// The name of the backend that returned this error, if the error is permanent and may concern only one file.
     pub(crate) fn backend_refusing_file(&self) -> Option<&str> {
+        if self.is_transient() {
+            return None;
+        }
         match self {
-            _ if self.is_transient() => None,
             Self::Refused { backend, code, advice, .. } => {
                 let may_concern_one_file = code == ARCHIVED_CODE || [POLICY, KMS, CUSTOMER_KEY].contains(advice);
                 (may_concern_one_file || self.refuses_file()).then_some(backend.as_str())

@@ -55,12 +55,13 @@ fn describe(path: RelativePath, blob: &Blob) -> Found {
 impl HuggingFace {
     /// Opens the repository that `rest` names, which is the part of the URI after `hf://`.
     pub(crate) fn new(location: &Location, rest: &str) -> Result<Self, TransferError> {
-        let named = RepositoryPath::parse(rest).ok_or_else(|| location.bad(format!("it must be `{}`", HF.form)))?;
-        let mut names = named.path.split('/').filter(|name| !name.is_empty());
+        let repository_path =
+            RepositoryPath::parse(rest).ok_or_else(|| location.bad(format!("it must be `{}`", HF.form)))?;
+        let mut names = repository_path.path.split('/').filter(|name| !name.is_empty());
         let top = names.try_fold(RelativePath::root(), |path, name| path.join(name));
         Ok(Self {
-            repository: Repository::new(location, &named)?,
-            revision: percent_decode_str(&named.revision).decode_utf8_lossy().into_owned(),
+            repository: Repository::new(location, &repository_path)?,
+            revision: percent_decode_str(&repository_path.revision).decode_utf8_lossy().into_owned(),
             top: top.map_err(|error| location.bad(error.to_string()))?,
             selector: Selector::of(location)?,
             listed: Mutex::default(),
@@ -126,7 +127,8 @@ impl HuggingFace {
     async fn walk(&self, commit: &Commit, found: mpsc::Sender<Found>) -> Result<(), TransferError> {
         let repository = &self.repository;
         let top = self.top.as_str();
-        let mut pages = repository.list(&commit.sha, top, true);
+        let recursive = true;
+        let mut pages = repository.list(&commit.sha, top, recursive);
         let mut page = match pages.next().await {
             Err(TransferError::NotFound { .. }) if !top.is_empty() => {
                 Some(vec![(top.to_owned(), repository.stat(&commit.sha, top).await?)])
@@ -205,25 +207,26 @@ impl Source for HuggingFace {
         length: u64,
     ) -> Result<Bytes, TransferError> {
         let Some(tag) = tag else { return Ok(self.read_at(&self.revision, path, offset, length).await?.1) };
-        let wanted = self.blob_in(path, tag)?;
-        let length = length.min(wanted.size.saturating_sub(offset));
-        let listed = self.listed().clone();
-        let revision = listed.as_deref().unwrap_or(&self.revision);
-        let full = if self.top.name() == Some(path.as_str()) { self.top.to_string() } else { self.in_repository(path) };
+        let wanted_blob = self.blob_in(path, tag)?;
+        let length = length.min(wanted_blob.size.saturating_sub(offset));
+        let listed_commit = self.listed().clone();
+        let revision = listed_commit.as_deref().unwrap_or(&self.revision);
+        let full_path =
+            if self.top.name() == Some(path.as_str()) { self.top.to_string() } else { self.in_repository(path) };
         // A part of a large file is read through a cached signed link, if that works.
-        if let Some(data) = self.repository.read_part(revision, &full, &wanted, offset, length).await {
+        if let Some(data) = self.repository.read_part(revision, &full_path, &wanted_blob, offset, length).await {
             return Ok(data);
         }
         // Otherwise read from the commit of the last listing, if the file has the wanted version there.
-        if let Some(commit) = listed
+        if let Some(commit) = listed_commit
             && let Some((blob, data)) = if_present(self.read_at(&commit, path, offset, length).await)?
-            && blob == wanted
+            && blob == wanted_blob
         {
             return Ok(data);
         }
         // The last listing's commit does not have the wanted version. Read at the current revision, and check that
         // instead.
         let (blob, data) = self.read_at(&self.revision, path, offset, length).await?;
-        if blob == wanted { Ok(data) } else { Err(self.changed(path)) }
+        if blob == wanted_blob { Ok(data) } else { Err(self.changed(path)) }
     }
 }

@@ -97,34 +97,42 @@ impl Plan {
 
     /// Records a page that the store has sent for a range, and queues the rest of that range, split into several ranges
     /// if there is room.
-    fn advance(&mut self, range: KeyRange, keys: &[&str], next: String) {
+    fn advance(&mut self, range: KeyRange, keys: &[&str], next_token: String) {
         let depth = range.prefix.len();
-        if let Some(at) = self.depths.iter().position(|other| *other == depth) {
-            self.depths.swap_remove(at);
+        if let Some(index) = self.depths.iter().position(|other| *other == depth) {
+            self.depths.swap_remove(index);
         }
-        self.is_unordered |= !keys.is_sorted() || keys.first().is_some_and(|first| *first < range.after.as_str());
-        if next.is_empty() {
+        self.is_unordered |=
+            !keys.is_sorted() || keys.first().is_some_and(|first_key| *first_key < range.after.as_str());
+        if next_token.is_empty() {
             return;
         }
         self.full_pages += 1;
-        let first = keys.first().copied().unwrap_or_default();
-        let last = keys.last().copied().unwrap_or_default();
+        let first_key = keys.first().copied().unwrap_or_default();
+        let last_key = keys.last().copied().unwrap_or_default();
         // The range can be split at each character of the prefix that the page's first and last keys share.
-        let shared = last.char_indices().zip(first.chars()).take_while(|((_, one), other)| one == other);
-        let levels: Vec<_> = shared.map(|(at, _)| at).filter(|(at, _)| *at >= depth).take(self.room(depth)).collect();
-        let rest = KeyRange { token: next, ..range };
-        let Some(narrowed) = levels.last().map(|(at, letter)| at + letter.len_utf8()) else { return self.add(rest) };
+        let shared_characters =
+            last_key.char_indices().zip(first_key.chars()).take_while(|((_, one), other)| one == other);
+        let split_points: Vec<_> = shared_characters
+            .map(|(index, _)| index)
+            .filter(|(index, _)| *index >= depth)
+            .take(self.room(depth))
+            .collect();
+        let remaining_range = KeyRange { token: next_token, ..range };
+        let Some(shared_length) = split_points.last().map(|(index, letter)| index + letter.len_utf8()) else {
+            return self.add(remaining_range);
+        };
 
         // Remember where the first split happened, in case the store turns out not to support ranges.
-        self.serial.get_or_insert(rest);
-        self.splits += levels.len();
-        // For each level, queue the keys that share the text before that character, and have a later character there.
-        for (at, letter) in levels {
-            let prefix = &last[..at];
+        self.serial.get_or_insert(remaining_range);
+        self.splits += split_points.len();
+        // For each point, queue the keys that share the text before that character, and have a later character there.
+        for (index, letter) in split_points {
+            let prefix = &last_key[..index];
             self.add(KeyRange { after: format!("{prefix}{letter}{}", char::MAX), ..KeyRange::all(prefix) });
         }
-        // Queue the remaining keys that share the whole prefix, up to the last level.
-        self.add(KeyRange { after: last.to_owned(), ..KeyRange::all(&last[..narrowed]) });
+        // Queue the remaining keys that share the whole prefix, up to the last split point.
+        self.add(KeyRange { after: last_key.to_owned(), ..KeyRange::all(&last_key[..shared_length]) });
     }
 }
 
@@ -136,14 +144,14 @@ pub(super) async fn list<T: Keyed, F: Future<Output = Result<Page<T>, TransferEr
     pages: &mpsc::Sender<Vec<T>>,
 ) -> Result<(), TransferError> {
     let mut plan = Plan::of(KeyRange::all(prefix));
-    let mut running = FuturesUnordered::new();
+    let mut requests = FuturesUnordered::new();
     loop {
         // A request keeps its slot until its page can be forwarded, and all other requests are still polled meanwhile.
-        running.extend(plan.waiting.drain(..).map(|range| {
+        requests.extend(plan.waiting.drain(..).map(|range| {
             let request = page(range.clone());
             async move { (range, request.await, pages.reserve().await) }
         }));
-        let Some((range, result, Ok(permit))) = running.next().await else { return Ok(()) };
+        let Some((range, result, Ok(permit))) = requests.next().await else { return Ok(()) };
         match result {
             Ok(Page { mut objects, next }) => {
                 // GCS includes the starting key in the listing, although it was already sent.
@@ -157,11 +165,11 @@ pub(super) async fn list<T: Keyed, F: Future<Output = Result<Page<T>, TransferEr
         }
         // Abandon the ranges, and continue page by page from where the listing was first split.
         if plan.is_unordered
-            && let Some(rest) = plan.serial.take()
+            && let Some(remaining_range) = plan.serial.take()
         {
             tracing::info!(prefix, "the store does not list ranges of keys: listing page by page");
-            plan = Plan { is_unordered: true, ..Plan::of(rest) };
-            running = FuturesUnordered::new();
+            plan = Plan { is_unordered: true, ..Plan::of(remaining_range) };
+            requests = FuturesUnordered::new();
         }
     }
 }

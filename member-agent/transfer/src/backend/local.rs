@@ -108,12 +108,14 @@ impl LocalBackend {
     #[must_use]
     pub fn protecting(mut self) -> Self {
         let Inner { root, view, .. } = self.settings();
-        let all = Protected::against(&view.folder_access);
-        let inside = all.inside(root);
+        let all_protected = Protected::against(&view.folder_access);
+        let inside_root = all_protected.inside(root);
         // A followed link can lead out of the root, so protected paths outside it then count too.
-        let behind_links = if view.follows_links_within.is_some() { all.paths().to_vec() } else { Vec::new() };
-        let listed: Protected = inside.paths().iter().map(|path| root.join(path)).chain(behind_links).collect();
-        view.protected = listed.with_state((!view.folder_access.is_unrestricted()).then_some(root.as_path()));
+        let behind_links =
+            if view.follows_links_within.is_some() { all_protected.paths().to_vec() } else { Vec::new() };
+        let protected_paths: Protected =
+            inside_root.paths().iter().map(|path| root.join(path)).chain(behind_links).collect();
+        view.protected = protected_paths.with_state((!view.folder_access.is_unrestricted()).then_some(root.as_path()));
         self
     }
 
@@ -138,7 +140,7 @@ impl LocalBackend {
     /// When the directory has no name of its own, as `/`, or would hold a [`protected`] path.
     pub fn target(visible: PathBuf, context: &TransferContext) -> Result<Self, TransferError> {
         let name = visible.display().to_string();
-        let Some(last) = visible.file_name() else {
+        let Some(directory_name) = visible.file_name() else {
             let why = "a copy needs a directory of its own".to_owned();
             return Err(TransferError::BadLocation { uri: format!("file://{name}"), why });
         };
@@ -147,13 +149,13 @@ impl LocalBackend {
                 format!("a copy needs a directory of its own, but overlaps {}: {}", path.display(), protected::REASON);
             return Err(TransferError::BadLocation { uri: format!("file://{name}"), why });
         }
-        let mut partial = last.to_owned();
-        partial.push(".partial");
-        let root = visible.with_file_name(partial);
+        let mut partial_name = directory_name.to_owned();
+        partial_name.push(".partial");
+        let root = visible.with_file_name(partial_name);
         let calls = Calls::of(&name, context);
         let view = View { keeps_links: true, ..View::default() };
-        let plain = Arc::unwrap_or_clone(Self::new(root).inner);
-        Ok(Self { inner: Arc::new(Inner { name, visible: Some(visible), calls, view, ..plain }) })
+        let base_settings = Arc::unwrap_or_clone(Self::new(root).inner);
+        Ok(Self { inner: Arc::new(Inner { name, visible: Some(visible), calls, view, ..base_settings }) })
     }
 
     /// Refuses the target of a new copy if it is a mount point. The files would be written beside it, to the other file
@@ -161,9 +163,9 @@ impl LocalBackend {
     pub(crate) async fn refuse_mount_point(&self) -> Result<(), TransferError> {
         let Some(visible) = self.inner.visible.clone() else { return Ok(()) };
         blocking(move || {
-            let device = |path: &Path| path.symlink_metadata().ok().map(|found| found.dev());
-            match device(&visible).zip(device(&visible.join(".."))) {
-                Some((own, parent)) if own != parent && !visible.is_symlink() => {
+            let device_of = |path: &Path| path.symlink_metadata().ok().map(|metadata| metadata.dev());
+            match device_of(&visible).zip(device_of(&visible.join(".."))) {
+                Some((own_device, parent_device)) if own_device != parent_device && !visible.is_symlink() => {
                     let why = "it is a mount point; name a new directory in it".to_owned();
                     Err(TransferError::BadLocation { uri: format!("file://{}", visible.display()), why })
                 }
@@ -220,7 +222,7 @@ impl LocalBackend {
         read: impl FnOnce(&FsFile) -> io::Result<T> + Send + 'static,
     ) -> Result<T, TransferError> {
         let tag = tag.cloned();
-        let read = self.run("read", path, move |inner, full| {
+        let checked_read = self.run("read", path, move |inner, full| {
             let file = match inner.resolved(full, write::open_inside) {
                 // The file has become a link, or a directory above it has become a file.
                 Err(error) if tag.is_some() && matches!(error.raw_os_error(), Some(ELOOP | ENOTDIR)) => {
@@ -233,7 +235,9 @@ impl LocalBackend {
             let is_unchanged = tag.is_none_or(|tag| file.metadata().is_ok_and(|metadata| tag_of(&metadata) == tag));
             if is_unchanged { result.map(Some) } else { Ok(None) }
         });
-        read.await?.ok_or_else(|| TransferError::Changed { backend: self.inner.name.clone(), path: path.to_string() })
+        checked_read
+            .await?
+            .ok_or_else(|| TransferError::Changed { backend: self.inner.name.clone(), path: path.to_string() })
     }
 
     /// Runs `call` with the absolute path of `path` on a blocking thread, and tracks it as in flight. An I/O error is
@@ -433,24 +437,24 @@ impl StorageBackend for LocalBackend {
         path: &RelativePath,
         file: &File,
         from: &dyn Reader,
-        below: &RelativePath,
+        source_path: &RelativePath,
         tag: &Tag,
     ) -> Result<Option<Written>, TransferError> {
         let Some(from) = from.downcast_ref::<Self>() else { return Ok(None) };
         let from = from.inner.clone();
-        let below = below.clone();
+        let source_path = source_path.clone();
         let file = *file;
         let tag = tag.clone();
-        self.run("copy", path, move |inner, full| {
-            let source = from.resolved(&from.full(&below), write::open_inside)?;
-            if tag_of(&source.metadata()?) != tag {
+        self.run("copy", path, move |inner, full_path| {
+            let source_file = from.resolved(&from.full(&source_path), write::open_inside)?;
+            if tag_of(&source_file.metadata()?) != tag {
                 return Ok(None);
             }
             // A hard link is not used, because removing the old copy would change the file's ctime, and so its tag,
             // while the new copy is being read.
-            let out = write::create(&inner.root, full, file.size)?;
-            write::copy_contents(&source, &out)?;
-            Ok(Some(Written { tag: write::finish(&out, &file, inner.visible.is_some())?, checked: false }))
+            let target_file = write::create(&inner.root, full_path, file.size)?;
+            write::copy_contents(&source_file, &target_file)?;
+            Ok(Some(Written { tag: write::finish(&target_file, &file, inner.visible.is_some())?, checked: false }))
         })
         .await
     }
@@ -477,9 +481,9 @@ impl StorageBackend for LocalBackend {
     ) -> Result<Option<Written>, TransferError> {
         let from = from.clone();
         let tag = tag.clone();
-        let new = to.clone();
+        let new_path = to.clone();
         let file = *file;
-        self.run("rename", to, move |inner, _| directory::rename(&inner.root, &from, &tag, &new, &file)).await
+        self.run("rename", to, move |inner, _| directory::rename(&inner.root, &from, &tag, &new_path, &file)).await
     }
 
     async fn set_mode_and_time(&self, path: &RelativePath, tag: &Tag, file: &File) -> Result<Tag, TransferError> {

@@ -41,8 +41,8 @@ pub(super) fn resolve(settings: &Settings<'_>, bucket: &str) -> Result<Resolved,
         (None, None) => return Err(Failure::invalid("option `region` or `endpoint` is needed")),
     };
     // Find the Security Token Service (STS), at which roles are assumed.
-    let sts = settings.url("sts_endpoint")?.or(url_var(host, &["ALIBABA_CLOUD_STS_ENDPOINT"], "https")?);
-    let sts = sts.unwrap_or_else(|| match host.var("ALIBABA_CLOUD_STS_REGION") {
+    let sts_url = settings.url("sts_endpoint")?.or(url_var(host, &["ALIBABA_CLOUD_STS_ENDPOINT"], "https")?);
+    let sts_url = sts_url.unwrap_or_else(|| match host.var("ALIBABA_CLOUD_STS_REGION") {
         Some(region) if host.is_true("ALIBABA_CLOUD_VPC_ENDPOINT_ENABLED") => {
             format!("https://sts-vpc.{region}.aliyuncs.com")
         }
@@ -51,19 +51,20 @@ pub(super) fn resolve(settings: &Settings<'_>, bucket: &str) -> Result<Resolved,
     });
     // Use stored keys, or else the agent's own identity if the location asks for it. A role is assumed on top of
     // either.
-    let stored = Keys::find(["access_key_id", "access_key_secret", "security_token"], |name| settings.option(name));
-    let stored =
-        stored.map_err(|_| Failure::invalid("`access_key_id` and `access_key_secret` must be given together"))?;
-    let mut source = match stored {
+    let stored_keys =
+        Keys::find(["access_key_id", "access_key_secret", "security_token"], |name| settings.option(name));
+    let stored_keys =
+        stored_keys.map_err(|_| Failure::invalid("`access_key_id` and `access_key_secret` must be given together"))?;
+    let mut source = match stored_keys {
         Some(keys) => Some(Source::Fixed(Secret::Keys(keys))),
         None if settings.option("security_token").is_some() => {
             return Err(Failure::invalid("`security_token` is given without keys"));
         }
-        None if settings.is_agent() => Some(agent_source(host, settings.option("profile"), &sts)?),
+        None if settings.is_agent() => Some(agent_source(host, settings.option("profile"), &sts_url)?),
         None => None,
     };
     if let Some((base, role)) = settings.role(source.as_ref())? {
-        source = Some(assumed_role(base, role, &sts));
+        source = Some(assumed_role(base, role, &sts_url));
     }
     let signer = match &region {
         Some(region) => RequestSigner::new(bucket).with_signing_version(SigningVersion::V4).with_region(region),
@@ -90,12 +91,12 @@ fn agent_source(host: &Host, profile: Option<String>, sts: &str) -> Result<Sourc
     }
     let role = host.var("ALIBABA_CLOUD_ECS_METADATA");
     let uri = host.var("ALIBABA_CLOUD_CREDENTIALS_URI");
-    let has_metadata = !host.is_true("ALIBABA_CLOUD_ECS_METADATA_DISABLED");
+    let may_use_metadata_service = !host.is_true("ALIBABA_CLOUD_ECS_METADATA_DISABLED");
     let provider = match Profiles::load(host, profile.or_else(|| host.var("ALIBABA_CLOUD_PROFILE")))? {
         Some(profiles) => profiles.provider(sts),
-        None if has_metadata && role.is_some() => instance(role),
+        None if may_use_metadata_service && role.is_some() => instance(role),
         None if let Some(uri) = uri => credentials_uri(uri),
-        None if !has_metadata => Provider::none(ADVICE),
+        None if !may_use_metadata_service => Provider::none(ADVICE),
         None if host.var("ALIBABA_CLOUD_ECS_METADATA_SERVICE_ENDPOINT").is_some() => instance(None),
         None => instance(None).unless_absent(Provider::none(ADVICE)),
     };
@@ -175,41 +176,44 @@ impl Profiles {
     /// Loads the profiles of the first file that has the chosen profile: the CLI's JSON file, or else the SDKs' INI
     /// file.
     ///
-    /// Returns `None` if neither has it, or an error if the profile was `named` explicitly.
-    fn load(host: &Host, named: Option<String>) -> Result<Option<Self>, Failure> {
+    /// Returns `None` if neither has it, or an error if the profile was requested explicitly.
+    fn load(host: &Host, requested_profile: Option<String>) -> Result<Option<Self>, Failure> {
         // Reads the file that `variable` names, which must exist, or else the optional file at `default`.
-        let read = |variable: &str, default: &str| match host.var(variable) {
+        let read_file = |variable: &str, default: &str| match host.var(variable) {
             Some(path) => host.read(&path).map(|text| Some((path, text))).map_err(|failure| failure.of(variable)),
             None => Ok(host.read_if_present(default)?.map(|text| (default.to_owned(), text))),
         };
-        let choose = |sections: BTreeMap<String, Section>, current: Option<&str>| {
-            let chosen = named.as_deref().or(current).unwrap_or("default").to_owned();
+        let choose_profile = |sections: BTreeMap<String, Section>, current: Option<&str>| {
+            let chosen = requested_profile.as_deref().or(current).unwrap_or("default").to_owned();
             sections.contains_key(&chosen).then_some(Self { chosen, sections })
         };
-        let mut found = None;
+        let mut profiles = None;
         if !host.is_true("ALIBABA_CLOUD_CLI_PROFILE_DISABLED")
-            && let Some((path, text)) = read("ALIBABA_CLOUD_CONFIG_FILE", "~/.aliyun/config.json")?
+            && let Some((path, text)) = read_file("ALIBABA_CLOUD_CONFIG_FILE", "~/.aliyun/config.json")?
         {
             let config: Value =
                 serde_json::from_str(&text).map_err(|_| Failure::refused(format!("{path} is not JSON")))?;
             // Each profile becomes a section of its non-empty string fields.
             let sections = config["profiles"].as_array().into_iter().flatten().filter_map(|profile| {
-                let texts = profile
+                let string_fields = profile
                     .as_object()?
                     .iter()
                     .filter_map(|(name, value)| Some((name.clone(), value.as_str()?.to_owned())));
-                Some((profile["name"].as_str()?.to_owned(), texts.filter(|(_, value)| !value.is_empty()).collect()))
+                Some((
+                    profile["name"].as_str()?.to_owned(),
+                    string_fields.filter(|(_, value)| !value.is_empty()).collect(),
+                ))
             });
-            found = choose(sections.collect(), config["current"].as_str());
+            profiles = choose_profile(sections.collect(), config["current"].as_str());
         }
-        if found.is_none()
-            && let Some((path, text)) = read("ALIBABA_CLOUD_CREDENTIALS_FILE", "~/.alibabacloud/credentials")?
+        if profiles.is_none()
+            && let Some((path, text)) = read_file("ALIBABA_CLOUD_CREDENTIALS_FILE", "~/.alibabacloud/credentials")?
         {
-            found = choose(ini::parse(&path, &text)?, None);
+            profiles = choose_profile(ini::parse(&path, &text)?, None);
         }
-        match (found, named) {
+        match (profiles, requested_profile) {
             (None, Some(name)) => Err(Failure::refused(format!("Alibaba Cloud profile {name:?} does not exist"))),
-            (found, _) => Ok(found),
+            (profiles, _) => Ok(profiles),
         }
     }
 
@@ -228,31 +232,33 @@ impl Profiles {
     fn take_source(&mut self, name: &str, sts: &str) -> Result<Source, Failure> {
         let section = self.sections.remove(name);
         let section = section.ok_or_else(|| Failure::refused(format!("{name:?} is missing, or is its own source")))?;
-        let get = |names: &[&str]| names.iter().find_map(|name| section.get(*name).cloned());
-        let need =
-            |names: &[&str]| get(names).ok_or_else(|| Failure::refused(format!("it has no {}", names.join(" or "))));
-        let keys = |token| -> Result<_, Failure> {
+        let optional = |names: &[&str]| names.iter().find_map(|name| section.get(*name).cloned());
+        let required = |names: &[&str]| {
+            optional(names).ok_or_else(|| Failure::refused(format!("it has no {}", names.join(" or "))))
+        };
+        let fixed_keys = |token| -> Result<_, Failure> {
             Ok(Source::Fixed(Secret::Keys(Keys {
-                id: need(&["access_key_id"])?,
-                secret: need(&["access_key_secret"])?,
+                id: required(&["access_key_id"])?,
+                secret: required(&["access_key_secret"])?,
                 token,
             })))
         };
-        let session = get(&["ram_session_name", "role_session_name"]);
-        let role = need(&["ram_role_arn", "role_arn"]).map(|arn| Role::new(arn, session, get(&["external_id"])));
-        Ok(match need(&["mode", "type"])?.as_str() {
-            "AK" | "access_key" => keys(None)?,
-            "StsToken" | "sts" => keys(Some(need(&["sts_token", "security_token"])?))?,
-            "RamRoleArn" | "ram_role_arn" => assumed_role(keys(None)?, role?, sts),
-            "ChainableRamRoleArn" => assumed_role(self.take_source(&need(&["source_profile"])?, sts)?, role?, sts),
+        let session = optional(&["ram_session_name", "role_session_name"]);
+        let role =
+            required(&["ram_role_arn", "role_arn"]).map(|arn| Role::new(arn, session, optional(&["external_id"])));
+        Ok(match required(&["mode", "type"])?.as_str() {
+            "AK" | "access_key" => fixed_keys(None)?,
+            "StsToken" | "sts" => fixed_keys(Some(required(&["sts_token", "security_token"])?))?,
+            "RamRoleArn" | "ram_role_arn" => assumed_role(fixed_keys(None)?, role?, sts),
+            "ChainableRamRoleArn" => assumed_role(self.take_source(&required(&["source_profile"])?, sts)?, role?, sts),
             "OIDC" | "oidc_role_arn" => oidc_role(
-                need(&["oidc_token_file", "oidc_token_file_path"])?,
-                need(&["oidc_provider_arn"])?,
+                required(&["oidc_token_file", "oidc_token_file_path"])?,
+                required(&["oidc_provider_arn"])?,
                 role?,
                 sts,
             ),
-            "EcsRamRole" | "ecs_ram_role" => Source::Renewed(instance(get(&["ram_role_name", "role_name"]))),
-            "CredentialsURI" => Source::Renewed(credentials_uri(need(&["credentials_uri"])?)),
+            "EcsRamRole" | "ecs_ram_role" => Source::Renewed(instance(optional(&["ram_role_name", "role_name"]))),
+            "CredentialsURI" => Source::Renewed(credentials_uri(required(&["credentials_uri"])?)),
             other => {
                 return Err(Failure::refused(format!("mode {other:?} is not supported; use keys, a role or a URI")));
             }

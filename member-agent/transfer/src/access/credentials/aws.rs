@@ -24,8 +24,8 @@ const ADVICE: &str = "give it AWS_ACCESS_KEY_ID, a web identity, a profile in ~/
 pub(super) fn resolve(settings: &mut Settings<'_>) -> Result<Resolved, Failure> {
     settings.one_identity(&["access_key_id"])?;
     let scheme = settings.location.uri.split(':').next().unwrap_or_default();
-    let vendor = endpoints::vendor_domain(scheme);
-    if vendor.is_some() && settings.is_agent() {
+    let vendor_domain = endpoints::vendor_domain(scheme);
+    if vendor_domain.is_some() && settings.is_agent() {
         return Err(Failure::invalid(format!("{scheme}:// takes stored keys, not `credentials=agent`")));
     }
     // This machine's AWS profiles apply only to a location that uses the agent's own identity.
@@ -45,12 +45,12 @@ pub(super) fn resolve(settings: &mut Settings<'_>) -> Result<Resolved, Failure> 
         .option("region")
         .or_else(|| endpoints::region_of(configured_endpoint.as_ref()?))
         .or(profile_region.clone());
-    if vendor.is_some() && region.is_none() && configured_endpoint.is_none() {
+    if vendor_domain.is_some() && region.is_none() && configured_endpoint.is_none() {
         return Err(Failure::invalid("option `region` or `endpoint` is needed"));
     }
     let region = region.map_or_else(|| DEFAULT_REGION.to_owned(), |region| region.trim().to_owned());
     let variant = profiles.variant(host, "s3");
-    let endpoint = match (configured_endpoint, vendor) {
+    let endpoint = match (configured_endpoint, vendor_domain) {
         (Some(endpoint), _) => endpoint,
         (None, Some(domain)) => format!("https://{scheme}.{}{domain}", plain("region", &region, "-")?),
         (None, None) if variant.is_fips && region.starts_with("cn-") => {
@@ -70,8 +70,8 @@ pub(super) fn resolve(settings: &mut Settings<'_>) -> Result<Resolved, Failure> 
     };
     let region = if endpoints::is_r2_without(&endpoint, &region) { endpoints::R2_REGION.to_owned() } else { region };
     // Choose the credentials: a named profile, or else the agent's own identity, or else stored keys.
-    let stored = Keys::find(["access_key_id", "secret_access_key", "session_token"], |name| settings.option(name));
-    let mut source = stored.map_err(Failure::invalid)?.map(|keys| Source::Fixed(Secret::Keys(keys)));
+    let stored_keys = Keys::find(["access_key_id", "secret_access_key", "session_token"], |name| settings.option(name));
+    let mut source = stored_keys.map_err(Failure::invalid)?.map(|keys| Source::Fixed(Secret::Keys(keys)));
     if settings.option("profile").is_some() {
         source = Some(Source::Renewed(profiles.provider(sts.clone())));
     } else if settings.is_agent() {

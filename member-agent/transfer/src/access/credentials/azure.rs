@@ -112,20 +112,24 @@ impl Connection {
 pub(super) fn resolve(settings: &Settings<'_>) -> Result<Resolved, Failure> {
     settings.one_identity(&["account_key", "sas_token", "connection_string", "client_secret"])?;
     let [account, key, sas] = ["account_name", "account_key", "sas_token"].map(|name| settings.option(name));
-    let given = Connection { account, endpoint: settings.url("endpoint")?, key, sas };
-    let defaults = match settings.option("connection_string") {
+    let explicit_connection = Connection { account, endpoint: settings.url("endpoint")?, key, sas };
+    let default_connection = match settings.option("connection_string") {
         Some(text) => Connection::parse(&text).map_err(|failure| failure.of("`connection_string`"))?,
         // The agent's keys for one account are never sent to another.
         None => {
-            let of_agent = Connection::of_agent(&settings.host)?;
-            if of_agent.is_other_account(&given) { Connection::default() } else { of_agent }
+            let agent_connection = Connection::of_agent(&settings.host)?;
+            if agent_connection.is_other_account(&explicit_connection) {
+                Connection::default()
+            } else {
+                agent_connection
+            }
         }
     };
-    if defaults.is_other_account(&given) {
+    if default_connection.is_other_account(&explicit_connection) {
         return Err(Failure::invalid("`connection_string` is that of another account than the location names"));
     }
-    let name = given.name().or_else(|| defaults.name());
-    let endpoint = match (given.endpoint.or(defaults.endpoint), &name) {
+    let name = explicit_connection.name().or_else(|| default_connection.name());
+    let endpoint = match (explicit_connection.endpoint.or(default_connection.endpoint), &name) {
         (Some(endpoint), _) => endpoint,
         (None, Some(name)) => format!("https://{}.blob.{PUBLIC_SUFFIX}", plain("account_name", name, "-")?),
         (None, None) => {
@@ -137,7 +141,10 @@ pub(super) fn resolve(settings: &Settings<'_>) -> Result<Resolved, Failure> {
     // Choose the credentials. A client or tenant id selects a Microsoft Entra identity, so account keys and SAS tokens
     // are then ignored.
     let names_application = settings.option("client_id").or_else(|| settings.option("tenant_id")).is_some();
-    let source = match (given.key.or(defaults.key), given.sas.or(defaults.sas)) {
+    let source = match (
+        explicit_connection.key.or(default_connection.key),
+        explicit_connection.sas.or(default_connection.sas),
+    ) {
         _ if let Some(secret) = settings.option("client_secret") => {
             Some(Source::Renewed(service_principal(Application::of(settings, "client_secret")?, secret)))
         }
@@ -193,19 +200,19 @@ fn agent_provider(settings: &Settings<'_>) -> Result<Provider, Failure> {
     let host = &settings.host;
     let tenant = settings.option("tenant_id");
     tenant.iter().try_for_each(|tenant| plain("tenant_id", tenant, "-.").map(drop))?;
-    let cli = azure_cli(tenant);
+    let cli_provider = azure_cli(tenant);
     let allowed_kind = host.var("AZURE_TOKEN_CREDENTIALS").map(|value| value.to_ascii_lowercase());
     let allows = |kind: &str| allowed_kind.as_deref().is_none_or(|allowed| allowed == "prod" || allowed == kind);
     if matches!(allowed_kind.as_deref(), Some("dev" | "azureclicredential")) {
-        return Ok(cli);
+        return Ok(cli_provider);
     }
     // First try the identities that a variable configures: each row has the kind, the variable and its provider.
-    let proofs = [
+    let variable_providers = [
         ("environmentcredential", "AZURE_CLIENT_SECRET", service_principal as fn(_, _) -> _),
         ("environmentcredential", "AZURE_CLIENT_CERTIFICATE_PATH", certificate),
         ("workloadidentitycredential", "AZURE_FEDERATED_TOKEN_FILE", workload_identity),
     ];
-    for (kind, variable, provider) in proofs {
+    for (kind, variable, provider) in variable_providers {
         if let Some(proof) = host.var(variable)
             && allows(kind)
         {
@@ -217,17 +224,21 @@ fn agent_provider(settings: &Settings<'_>) -> Result<Provider, Failure> {
     }
     // Then try a managed identity: at a configured endpoint, or else at the default metadata service, with the login of
     // the Azure CLI as a fallback.
-    let client = settings.option("client_id").or_else(|| host.var("AZURE_CLIENT_ID"));
+    let client_id = settings.option("client_id").or_else(|| host.var("AZURE_CLIENT_ID"));
     if let Some(url) = host.var("IDENTITY_ENDPOINT") {
-        return Ok(managed_identity(url, Some(host.required_var("IDENTITY_HEADER", "IDENTITY_ENDPOINT")?), client));
+        return Ok(managed_identity(url, Some(host.required_var("IDENTITY_HEADER", "IDENTITY_ENDPOINT")?), client_id));
     }
     if let Some(url) = url_var(host, &["AZURE_POD_IDENTITY_AUTHORITY_HOST", "AZURE_IMDS_ENDPOINT"], "http")? {
-        return Ok(managed_identity(format!("{}{METADATA_PATH}", url.trim_end_matches(METADATA_PATH)), None, client));
+        return Ok(managed_identity(
+            format!("{}{METADATA_PATH}", url.trim_end_matches(METADATA_PATH)),
+            None,
+            client_id,
+        ));
     }
     let login_file = format!("{}/azureProfile.json", host.var("AZURE_CONFIG_DIR").as_deref().unwrap_or("~/.azure"));
-    let uses_login = client.is_none() && allowed_kind.is_none() && host.read_if_present(&login_file)?.is_some();
-    let fallback = if uses_login { cli } else { Provider::none(ADVICE) };
-    Ok(managed_identity(format!("{METADATA}{METADATA_PATH}"), None, client).unless_absent(fallback))
+    let uses_login = client_id.is_none() && allowed_kind.is_none() && host.read_if_present(&login_file)?.is_some();
+    let fallback = if uses_login { cli_provider } else { Provider::none(ADVICE) };
+    Ok(managed_identity(format!("{METADATA}{METADATA_PATH}"), None, client_id).unless_absent(fallback))
 }
 
 /// Returns a provider that gets a token from the Azure CLI, for the user of `az login`. `reqsign`'s provider is not

@@ -76,18 +76,23 @@ impl Provider {
     /// Once the service has returned a credential, `otherwise` is never used again.
     pub(super) fn unless_absent(self, otherwise: Self) -> Self {
         let fingerprint = fingerprint(&(&self, &otherwise));
-        let exists = Arc::new(AtomicBool::new(false));
+        let service_exists = Arc::new(AtomicBool::new(false));
         let fetch = move |host: Host| {
-            let first = self.fetch(&host);
+            let service_fetch = self.fetch(&host);
             let otherwise = otherwise.clone();
-            let exists = exists.clone();
+            let service_exists = service_exists.clone();
             async move {
-                match first.await {
-                    Err(absent) if absent.kind != Kind::Transient && !exists.load(Ordering::Relaxed) => {
-                        let both = |last: Failure| Failure { why: format!("{}; {}", last.why, absent.why), ..last };
-                        otherwise.fetch(&host).await.map_err(both)
+                match service_fetch.await {
+                    Err(service_failure)
+                        if service_failure.kind != Kind::Transient && !service_exists.load(Ordering::Relaxed) =>
+                    {
+                        let combine_failures = |fallback_failure: Failure| Failure {
+                            why: format!("{}; {}", fallback_failure.why, service_failure.why),
+                            ..fallback_failure
+                        };
+                        otherwise.fetch(&host).await.map_err(combine_failures)
                     }
-                    result => result.inspect(|_| exists.store(true, Ordering::Relaxed)),
+                    result => result.inspect(|_| service_exists.store(true, Ordering::Relaxed)),
                 }
             }
             .boxed()

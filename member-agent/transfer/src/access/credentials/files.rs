@@ -42,24 +42,27 @@ const SYSTEM: [&str; 3] = ["/bin", "/sbin", "/usr"];
 pub(crate) fn all(environment: &Environment, home: Option<&Path>) -> Vec<PathBuf> {
     let in_variable = |name: &str| environment.get(name).map(PathBuf::from);
     let in_home = |name: &str| Some(home?.join(name));
-    let expanded = |path: PathBuf| match path.strip_prefix("~") {
-        Ok(below) => std::path::absolute(home?.join(below)).ok(),
+    let expand_home = |path: PathBuf| match path.strip_prefix("~") {
+        Ok(path_in_home) => std::path::absolute(home?.join(path_in_home)).ok(),
         Err(_) => std::path::absolute(&path).ok(),
     };
-    let gcloud = in_variable("CLOUDSDK_CONFIG");
+    let gcloud_directory = in_variable("CLOUDSDK_CONFIG");
     let config_files = SETTINGS.into_iter().flat_map(|(variable, default)| [in_variable(variable), in_home(default)]);
     let config_files: Vec<_> = config_files
-        .chain([gcloud.as_ref().map(|directory| directory.join(GCLOUD_LOGIN))])
+        .chain([gcloud_directory.as_ref().map(|directory| directory.join(GCLOUD_LOGIN))])
         .flatten()
-        .filter_map(expanded)
+        .filter_map(expand_home)
         .collect();
     // Add the files that the configuration files name, and the well-known paths and those in variables.
-    let indirect: Vec<_> = config_files.iter().flat_map(|file| named_in(file)).collect();
-    let direct =
-        IN_HOME.map(in_home).into_iter().chain(VARIABLES.map(in_variable)).chain([gcloud, Some(PROJECTED.into())]);
-    let all = direct.flatten().chain(indirect).filter_map(expanded).chain(config_files);
+    let indirect_paths: Vec<_> = config_files.iter().flat_map(|file| named_in(file)).collect();
+    let direct_paths = IN_HOME
+        .map(in_home)
+        .into_iter()
+        .chain(VARIABLES.map(in_variable))
+        .chain([gcloud_directory, Some(PROJECTED.into())]);
+    let all_paths = direct_paths.flatten().chain(indirect_paths).filter_map(expand_home).chain(config_files);
     // Devices are left out, because people set a path to `/dev/null` to disable a file.
-    all.filter(|path| !path.starts_with("/dev") || path.starts_with("/dev/shm")).collect()
+    all_paths.filter(|path| !path.starts_with("/dev") || path.starts_with("/dev/shm")).collect()
 }
 
 /// Returns the credential files that a JSON or INI configuration file names, directly or in a credential command.

@@ -47,11 +47,12 @@ impl From<reqsign_google::Credential> for Credential {
 pub(super) fn resolve(settings: &Settings<'_>) -> Result<Resolved, Failure> {
     settings.one_identity(&["credential", "token"])?;
     let host = &settings.host;
-    let target = settings.option(IMPERSONATE);
-    let configured = url_var(host, &["STORAGE_EMULATOR_HOST", "CLOUDSDK_API_ENDPOINT_OVERRIDES_STORAGE"], "http")?;
-    let configured = configured.map(|url| url.trim_end_matches("/storage/v1").to_owned());
-    let endpoint = settings.url("endpoint")?.or(configured).unwrap_or_else(|| STORAGE.to_owned());
-    let scope = if target.is_some() { PLATFORM_SCOPE } else { STORAGE_SCOPE };
+    let account_to_impersonate = settings.option(IMPERSONATE);
+    let configured_endpoint =
+        url_var(host, &["STORAGE_EMULATOR_HOST", "CLOUDSDK_API_ENDPOINT_OVERRIDES_STORAGE"], "http")?;
+    let configured_endpoint = configured_endpoint.map(|url| url.trim_end_matches("/storage/v1").to_owned());
+    let endpoint = settings.url("endpoint")?.or(configured_endpoint).unwrap_or_else(|| STORAGE.to_owned());
+    let scope = if account_to_impersonate.is_some() { PLATFORM_SCOPE } else { STORAGE_SCOPE };
     let mut source = if settings.is_agent() {
         Some(Source::Renewed(agent_provider(host, scope)?))
     } else if let Some(text) = settings.option("credential") {
@@ -63,14 +64,14 @@ pub(super) fn resolve(settings: &Settings<'_>) -> Result<Resolved, Failure> {
         settings.option("token").map(|token| Source::Fixed(Secret::Bearer(token.trim().to_owned())))
     };
     // To impersonate a service account, exchange the credentials found above for a token of that account.
-    if let Some(target) = target {
+    if let Some(account_to_impersonate) = account_to_impersonate {
         let base =
             source.ok_or_else(|| Failure::invalid(format!("`{IMPERSONATE}` needs a key or `credentials=agent`")))?;
-        let iam = url_var(host, &["CLOUDSDK_API_ENDPOINT_OVERRIDES_IAMCREDENTIALS"], "https")?;
-        let iam = iam.as_deref().unwrap_or(IAM);
-        let target = plain(IMPERSONATE, &target, "-_.@")?;
-        let url = format!("{iam}/v1/projects/-/serviceAccounts/{target}:generateAccessToken");
-        let name = format!("impersonation of {target}");
+        let iam_url = url_var(host, &["CLOUDSDK_API_ENDPOINT_OVERRIDES_IAMCREDENTIALS"], "https")?;
+        let iam_url = iam_url.as_deref().unwrap_or(IAM);
+        let account_to_impersonate = plain(IMPERSONATE, &account_to_impersonate, "-_.@")?;
+        let url = format!("{iam_url}/v1/projects/-/serviceAccounts/{account_to_impersonate}:generateAccessToken");
+        let name = format!("impersonation of {account_to_impersonate}");
         source = Some(Source::Renewed(Provider::new(name, (base, url), |host, (base, url)| async move {
             impersonate(&host, base.fetch(&host).await?, &url, &Value::Null, STORAGE_SCOPE).await
         })));
@@ -98,34 +99,34 @@ fn stored_key(text: &str) -> Result<Value, &'static str> {
 /// gcloud's login file, or else the metadata server.
 fn agent_provider(host: &Host, scope: &'static str) -> Result<Provider, Failure> {
     const VARIABLE: &str = "GOOGLE_APPLICATION_CREDENTIALS";
-    let named = host.var(VARIABLE);
-    let gcloud = host.var("CLOUDSDK_CONFIG");
+    let explicit_path = host.var(VARIABLE);
+    let gcloud_directory = host.var("CLOUDSDK_CONFIG");
     let login_file =
-        format!("{}/application_default_credentials.json", gcloud.as_deref().unwrap_or("~/.config/gcloud"));
-    let (name, path) = match &named {
+        format!("{}/application_default_credentials.json", gcloud_directory.as_deref().unwrap_or("~/.config/gcloud"));
+    let (name, path) = match &explicit_path {
         Some(path) => (VARIABLE, path.clone()),
         None => ("Google application default credentials", login_file),
     };
     // The file's text is part of the cached identity, so that new work uses a new login immediately.
     let text = host.read_if_present(&path).map_err(|failure| failure.of(name))?;
-    if named.is_some() || text.is_some() {
+    if explicit_path.is_some() || text.is_some() {
         return Ok(Provider::new(name, (path, scope, text), |host, (path, scope, _)| async move {
             let file = serde_json::from_str(&host.read(&path)?);
             from_file(&host, &file.map_err(|_| Failure::refused(format!("{path} is not JSON")))?, scope).await
         }));
     }
-    let metadata = |address: &str| {
+    let metadata_provider = |address: &str| {
         Provider::new("Google metadata server", address.to_owned(), |host, address| async move {
             host.ask(VmMetadataCredentialProvider::new().with_endpoint(address).with_scope(PLATFORM_SCOPE)).await
         })
     };
     Ok(match host.any_var(&["GCE_METADATA_HOST", "GCE_METADATA_ROOT", "GCE_METADATA_IP"]) {
-        Some(address) => metadata(address.trim_start_matches("http://").trim_end_matches('/')),
+        Some(address) => metadata_provider(address.trim_start_matches("http://").trim_end_matches('/')),
         None if host.is_true("NO_GCE_CHECK") => Provider::none(ADVICE),
         None if is_on_gke(host) => {
-            metadata(METADATA).starting_within(METADATA_START).unless_absent(Provider::none(ADVICE))
+            metadata_provider(METADATA).starting_within(METADATA_START).unless_absent(Provider::none(ADVICE))
         }
-        None => metadata(METADATA).unless_absent(Provider::none(ADVICE)),
+        None => metadata_provider(METADATA).unless_absent(Provider::none(ADVICE)),
     })
 }
 
@@ -256,23 +257,24 @@ async fn federated(host: &Host, file: &Value) -> Result<Credential, Failure> {
 /// not used, because it leaves the payload unsigned, which only S3 allows, and is not URL-encoded.
 async fn aws_proof(host: &Host, source: &Value, audience: &str) -> Result<String, Failure> {
     // Take the AWS keys from variables, or else from the metadata service at the base of the file's `url`.
-    let keys = match aws::variables(host)? {
-        Some(keys) => keys,
+    let key_source = match aws::variables(host)? {
+        Some(key_source) => key_source,
         None => Source::Renewed(aws::instance(field(source, "url")?.split("/latest/").take(1).collect())),
     };
-    let keys = keys.fetch(host).await?.secret;
+    let keys = key_source.fetch(host).await?.secret;
     let region = match host.any_var(&["AWS_REGION", "AWS_DEFAULT_REGION"]) {
         Some(region) => region,
         None if host.is_true(aws::NO_METADATA) => host.required_var("AWS_REGION", aws::NO_METADATA)?,
         None => {
-            let mut zone = Request::get(field(source, "region_url")?);
+            let mut zone_request = Request::get(field(source, "region_url")?);
             if let Ok(url) = field(source, "imdsv2_session_token_url") {
-                let session =
+                let session_request =
                     Request::put(url).header("x-aws-ec2-metadata-token-ttl-seconds", 300).header("content-length", 0);
-                zone = zone.header("x-aws-ec2-metadata-token", host.text(session, String::new()).await?);
+                zone_request =
+                    zone_request.header("x-aws-ec2-metadata-token", host.text(session_request, String::new()).await?);
             }
             // The region is the availability zone without its final letter.
-            host.text(zone, String::new()).await?.trim().trim_end_matches(char::is_alphabetic).to_owned()
+            host.text(zone_request, String::new()).await?.trim().trim_end_matches(char::is_alphabetic).to_owned()
         }
     };
     // Sign the request, and encode it as the JSON that Google's STS expects.

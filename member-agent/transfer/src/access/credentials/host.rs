@@ -123,8 +123,8 @@ impl Host {
     /// Runs a credential program with a time limit, and returns its standard output if it succeeds.
     pub(super) async fn run(&self, program: &str, arguments: &[&str]) -> Result<Vec<u8>, Failure> {
         let mut command = tokio::process::Command::new(program);
-        if let Some(given) = self.permitted_environment()?.given() {
-            command.env_clear().envs(given);
+        if let Some(variables) = self.permitted_environment()?.given() {
+            command.env_clear().envs(variables);
         }
         command.args(arguments).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null()).kill_on_drop(true);
         let run = async {
@@ -160,12 +160,12 @@ impl Host {
             let builder = builder.dns_resolver(Resolver { allows_services: self.is_this_machine() });
             if is_metadata { builder.connect_timeout(METADATA_CONNECT_LIMIT) } else { builder }
         });
-        let unanswered = |error: reqwest::Error| {
+        let unanswered_failure = |error: reqwest::Error| {
             Failure { kind: Kind::Unanswered, why: innermost(&error.without_url()) }.of(&server)
         };
-        let mut response = client.map_err(Failure::transient)?.execute(request).await.map_err(unanswered)?;
+        let mut response = client.map_err(Failure::transient)?.execute(request).await.map_err(unanswered_failure)?;
         let mut body = Vec::new();
-        while let Some(chunk) = response.chunk().await.map_err(unanswered)? {
+        while let Some(chunk) = response.chunk().await.map_err(unanswered_failure)? {
             if body.len() + chunk.len() > MAX_ANSWER {
                 return Err(Failure::transient(format!("{server} answered with more than 1 MiB")));
             }

@@ -14,34 +14,34 @@ pub(super) fn parse(path: &str, text: &str) -> Result<BTreeMap<String, Section>,
     let mut sections = BTreeMap::<String, Section>::new();
     let mut heading = String::new();
     // The last setting that was not nested: its indentation and, if it has no value, its name.
-    let mut outer: Option<(usize, Option<String>)> = None;
-    for (index, whole) in text.trim_start_matches('\u{feff}').lines().enumerate() {
-        let line = whole.trim();
-        let depth = whole.len() - whole.trim_start().len();
+    let mut outer_setting: Option<(usize, Option<String>)> = None;
+    for (index, raw_line) in text.trim_start_matches('\u{feff}').lines().enumerate() {
+        let line = raw_line.trim();
+        let depth = raw_line.len() - raw_line.trim_start().len();
         if line.is_empty() || line.starts_with(['#', ';']) {
             continue;
         }
         // This is `Some` if the line is indented further than the last outer setting, and so belongs to it.
-        let inside = outer.clone().filter(|(outer, _)| depth > *outer);
+        let enclosing_setting = outer_setting.clone().filter(|(outer_depth, _)| depth > *outer_depth);
         if let Some((name, _)) = line.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
             heading = name.replace(['"', '\''], "").split_whitespace().collect::<Vec<_>>().join(" ");
-            outer = None;
+            outer_setting = None;
             sections.entry(heading.clone()).or_default();
         } else if let Some((name, value)) = line.split_once(['=', ':']) {
             let mut name = name.trim().to_ascii_lowercase();
             // Cut off a trailing comment, except from a command line, in which `#` and `;` can be arguments.
-            let comment = [" #", " ;", "\t#", "\t;"].iter().filter_map(|start| value.find(start)).min();
-            let value = match comment {
+            let comment_start = [" #", " ;", "\t#", "\t;"].iter().filter_map(|start| value.find(start)).min();
+            let value = match comment_start {
                 Some(start) if name != "credential_process" => value[..start].trim(),
                 _ => value.trim(),
             };
             // Only a setting without a value can be a parent. In all other cases, this line is the new outer setting.
-            match inside {
+            match enclosing_setting {
                 Some((_, Some(parent))) => name = format!("{parent}.{name}"),
-                _ => outer = Some((depth, value.is_empty().then(|| name.clone()))),
+                _ => outer_setting = Some((depth, value.is_empty().then(|| name.clone()))),
             }
             sections.entry(heading.clone()).or_default().extend((!value.is_empty()).then(|| (name, value.to_owned())));
-        } else if inside.is_none() {
+        } else if enclosing_setting.is_none() {
             return Err(Failure::refused(format!(
                 "line {} of {path} must be `[section]` or `name = value`",
                 index + 1

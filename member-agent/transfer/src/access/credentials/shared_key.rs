@@ -37,21 +37,21 @@ pub(super) fn sign(request: &mut Parts, account: &str, key: &str) -> reqsign_cor
 /// Builds the text that Shared Key signs: the method, standard headers, `x-ms-` headers, path and query, one per line.
 fn string_to_sign(request: &Parts, account: &str) -> String {
     // An absent header and a content length of 0 are both signed as empty.
-    let value = |name: &str| {
+    let header_text = |name: &str| {
         let value = request.headers.get(name).filter(|value| name != "content-length" || *value != "0");
         value.map(|value| String::from_utf8_lossy(value.as_bytes()).trim().to_owned()).unwrap_or_default()
     };
-    let mut names: Vec<_> =
+    let mut ms_header_names: Vec<_> =
         request.headers.keys().map(HeaderName::as_str).filter(|name| name.starts_with("x-ms-")).collect();
     // Azure sorts `_`, the only punctuation in metadata names, before the digits. Replacing it with a dot gives that
     // order in ASCII.
-    names.sort_by_cached_key(|name| name.replace('_', "."));
+    ms_header_names.sort_by_cached_key(|name| name.replace('_', "."));
     let query = url::form_urlencoded::parse(request.uri.query().unwrap_or_default().as_bytes());
     let query: BTreeMap<_, _> = query.map(|(name, value)| (name.to_lowercase(), value)).collect();
 
     let mut lines = vec![request.method.to_string()];
-    lines.extend(STANDARD_HEADERS.map(value));
-    lines.extend(names.into_iter().map(|name| format!("{name}:{}", value(name))));
+    lines.extend(STANDARD_HEADERS.map(header_text));
+    lines.extend(ms_header_names.into_iter().map(|name| format!("{name}:{}", header_text(name))));
     lines.push(format!("/{account}{}", request.uri.path()));
     lines.extend(query.iter().map(|(name, value)| format!("{name}:{value}")));
     lines.join("\n")

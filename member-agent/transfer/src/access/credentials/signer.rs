@@ -66,8 +66,8 @@ async fn sign_azure(request: &mut Parts, credential: AzureCredential) -> reqsign
 /// Signs only the headers that Signature Version 4 requires, because proxies may change the others. Runs of spaces are
 /// collapsed for signing, which `reqsign` does not do itself, but are sent unchanged.
 async fn sign_aws(signer: &reqsign_aws_v4::RequestSigner, request: &mut Parts, keys: Keys) -> reqsign_core::Result<()> {
-    let sent = std::mem::take(&mut request.headers);
-    for (name, value) in &sent {
+    let original_headers = std::mem::take(&mut request.headers);
+    for (name, value) in &original_headers {
         if let Ok(text) = value.to_str()
             && (name.as_str().starts_with("x-") || name == "content-md5" || name == "content-type")
         {
@@ -81,7 +81,7 @@ async fn sign_aws(signer: &reqsign_aws_v4::RequestSigner, request: &mut Parts, k
         expires_in: None,
     };
     signer.sign_request(&Context::new(), request, Some(&keys), None).await?;
-    request.headers.extend(sent);
+    request.headers.extend(original_headers);
     Ok(())
 }
 

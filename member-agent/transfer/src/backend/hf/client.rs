@@ -60,16 +60,16 @@ impl Client {
     /// Creates a client from the options `endpoint` and `token`. The endpoint defaults to `HF_ENDPOINT`, and then to
     /// huggingface.co. `repository` is the name to use in errors.
     pub(super) fn new(location: &Location, repository: String) -> Result<Self, TransferError> {
-        let (from, endpoint) = match location.option("endpoint") {
+        let (endpoint_origin, endpoint) = match location.option("endpoint") {
             Some(endpoint) => ("option `endpoint`", Some(endpoint.to_owned())),
             None => ("the agent's variable HF_ENDPOINT", location.environment.get("HF_ENDPOINT")),
         };
         let endpoint = endpoint.as_deref().unwrap_or(DEFAULT_ENDPOINT);
         let endpoint = if endpoint.contains("://") { endpoint.to_owned() } else { format!("https://{endpoint}") };
-        let is_plain = |url: &Url| is_http(url) && !url.authority().contains('@') && url.query().is_none();
-        let endpoint = Url::parse(&endpoint).ok().filter(is_plain);
-        let endpoint =
-            endpoint.ok_or_else(|| location.bad(format!("{from} must be a URL such as {DEFAULT_ENDPOINT}")))?;
+        let is_plain_url = |url: &Url| is_http(url) && !url.authority().contains('@') && url.query().is_none();
+        let endpoint = Url::parse(&endpoint).ok().filter(is_plain_url);
+        let endpoint = endpoint
+            .ok_or_else(|| location.bad(format!("{endpoint_origin} must be a URL such as {DEFAULT_ENDPOINT}")))?;
         let token = location.option("token").map(str::trim).filter(|token| !token.is_empty());
         let authorization = token.map(|token| HeaderValue::from_str(&format!("Bearer {token}"))).transpose();
         let mut authorization = authorization.map_err(|_| location.bad("option `token` must be one line of text"))?;
@@ -109,12 +109,12 @@ impl Client {
         for _ in 0..MAX_REDIRECTS {
             is_at_hub &= self.is_hub(&url);
             let reply = self.send(op, path, &url, want, is_at_hub).await?;
-            let own_etag = if is_at_hub && reply.status.is_success() { reply.header("etag") } else { None };
-            etag = etag.or_else(|| reply.header("x-linked-etag").or(own_etag).map(str::to_owned));
+            let hub_etag = if is_at_hub && reply.status.is_success() { reply.header("etag") } else { None };
+            etag = etag.or_else(|| reply.header("x-linked-etag").or(hub_etag).map(str::to_owned));
             linked_size = linked_size.or_else(|| reply.header("x-linked-size")?.parse().ok());
             // A request for headers need not follow a redirect that already has the ETag and the size.
-            let is_described = want == Want::Headers && etag.is_some() && linked_size.is_some();
-            if !reply.status.is_redirection() || is_described {
+            let has_wanted_headers = want == Want::Headers && etag.is_some() && linked_size.is_some();
+            if !reply.status.is_redirection() || has_wanted_headers {
                 return Ok(Answer { reply, url, etag, linked_size });
             }
             url = self.follow(op, path, &url, reply.header("location").unwrap_or_default())?;

@@ -159,9 +159,11 @@ impl Repository {
         if let Some((id, size)) = id.filter(|id| is_hex(id, 40) || is_hex(id, 64)).zip(size) {
             return Ok(Blob { id: id.to_owned(), size });
         }
-        let mut pages = self.list(revision, path.rsplit_once('/').map_or("", |(directory, _)| directory), false);
+        let directory = path.rsplit_once('/').map_or("", |(directory, _)| directory);
+        let recursive = false;
+        let mut pages = self.list(revision, directory, recursive);
         while let Some(files) = pages.next().await? {
-            if let Some((_, blob)) = files.into_iter().find(|(listed, _)| listed == path) {
+            if let Some((_, blob)) = files.into_iter().find(|(listed_path, _)| listed_path == path) {
                 return Ok(blob);
             }
         }

@@ -55,21 +55,21 @@ pub(super) fn if_inside<T>(result: io::Result<T>) -> io::Result<Option<T>> {
 fn with_write_permission<T>(directories: &[&Directory], call: impl Fn() -> nix::Result<T>) -> io::Result<T> {
     match call() {
         Err(Errno::EACCES) => {}
-        done => return Ok(done?),
+        result => return Ok(result?),
     }
-    let _modes = MODES.locked();
+    let _modes_lock = MODES.locked();
     let mut made_writable = Vec::new();
     for Directory(directory) in directories {
-        if let Ok(before) = directory.metadata()
-            && before.mode() & 0o200 == 0
-            && directory.set_permissions(Permissions::from_mode(before.mode() | 0o200)).is_ok()
+        if let Ok(metadata) = directory.metadata()
+            && metadata.mode() & 0o200 == 0
+            && directory.set_permissions(Permissions::from_mode(metadata.mode() | 0o200)).is_ok()
         {
-            made_writable.push((directory, before.permissions()));
+            made_writable.push((directory, metadata.permissions()));
         }
     }
-    let done = call();
-    made_writable.into_iter().try_for_each(|(directory, before)| directory.set_permissions(before))?;
-    Ok(done?)
+    let result = call();
+    made_writable.into_iter().try_for_each(|(directory, permissions)| directory.set_permissions(permissions))?;
+    Ok(result?)
 }
 
 impl Directory {
@@ -179,7 +179,7 @@ impl OpenDirectory {
     pub(super) fn holding<'a>(&mut self, root: &Path, path: &'a RelativePath) -> io::Result<(&Directory, &'a str)> {
         let (parent, name) = path.parent().zip(path.name()).ok_or(ErrorKind::InvalidInput)?;
         self.uses += 1;
-        let open = match self.last.take() {
+        let cache_entry = match self.last.take() {
             Some((last_root, last_parent, directory))
                 if last_root.as_os_str() == root && last_parent == parent && self.uses < FILES_PER_LOOKUP =>
             {
@@ -187,11 +187,12 @@ impl OpenDirectory {
             }
             _ => {
                 self.uses = 0;
-                let directory = Directory::open(root, &parent, true)?;
+                let creates_missing = true;
+                let directory = Directory::open(root, &parent, creates_missing)?;
                 (root.to_owned(), parent, directory)
             }
         };
-        Ok((&self.last.insert(open).2, name))
+        Ok((&self.last.insert(cache_entry).2, name))
     }
 }
 
@@ -203,9 +204,9 @@ fn open_version<'a>(
     tag: &Tag,
 ) -> io::Result<Option<(Directory, &'a str, FsFile)>> {
     let Some((directory, name)) = if_inside(Directory::holding(root, path, false))? else { return Ok(None) };
-    let Some(opened) = if_inside(directory.entry(name, OFlag::O_RDONLY))? else { return Ok(None) };
-    let found = opened.metadata()?;
-    Ok((found.is_file() && tag_of(&found) == *tag).then_some((directory, name, opened)))
+    let Some(open_file) = if_inside(directory.entry(name, OFlag::O_RDONLY))? else { return Ok(None) };
+    let metadata = open_file.metadata()?;
+    Ok((metadata.is_file() && tag_of(&metadata) == *tag).then_some((directory, name, open_file)))
 }
 
 fn has_mode_and_time(found: &Metadata, file: &File) -> bool {
@@ -244,28 +245,29 @@ pub(super) fn rename(
         Err(error) if error.kind() == ErrorKind::PermissionDenied => None,
         version => version?,
     };
-    let Some((source, old, opened)) = version else { return Ok(None) };
-    let found = opened.metadata()?;
-    if found.len() != file.size || !is_changeable(&found) {
+    let Some((source_directory, old_name, open_file)) = version else { return Ok(None) };
+    let metadata = open_file.metadata()?;
+    if metadata.len() != file.size || !is_changeable(&metadata) {
         return Ok(None);
     }
-    let Some((target, new)) = if_inside(Directory::holding(root, to, true))? else { return Ok(None) };
+    let Some((target_directory, new_name)) = if_inside(Directory::holding(root, to, true))? else { return Ok(None) };
     // Narrow the mode first, so that the file never allows more than it should under either name.
-    let narrowed = found.mode() & written_mode(file.mode);
-    if narrowed != found.mode() & 0o7777 {
-        opened.set_permissions(Permissions::from_mode(narrowed))?;
+    let narrowed_mode = metadata.mode() & written_mode(file.mode);
+    if narrowed_mode != metadata.mode() & 0o7777 {
+        open_file.set_permissions(Permissions::from_mode(narrowed_mode))?;
     }
-    if target.move_in(&source, old, new, Some(&opened)).is_err() {
+    if target_directory.move_in(&source_directory, old_name, new_name, Some(&open_file)).is_err() {
         // The target is on another file system, or something is in the way. The caller writes the file instead, which
         // either works or reports the cause.
-        if narrowed != found.mode() & 0o7777 {
-            opened.set_permissions(found.permissions())?;
+        if narrowed_mode != metadata.mode() & 0o7777 {
+            open_file.set_permissions(metadata.permissions())?;
         }
         return Ok(None);
     }
     // Another program may have replaced the file between the check of its version and the rename.
-    let is_same = target.metadata(new)?.is_some_and(|moved| is_same_file(&moved, &found));
-    is_same.then(|| write::finish(&opened, file, true).map(|tag| Written { tag, checked: true })).transpose()
+    let is_same =
+        target_directory.metadata(new_name)?.is_some_and(|moved_metadata| is_same_file(&moved_metadata, &metadata));
+    is_same.then(|| write::finish(&open_file, file, true).map(|tag| Written { tag, checked: true })).transpose()
 }
 
 /// Makes `to`, below `root`, a hard link to the version `tag` of `from`, below `from_root`. Returns whether it did.
@@ -278,17 +280,19 @@ pub(super) fn hard_link(
     root: &Path,
     to: &RelativePath,
 ) -> io::Result<bool> {
-    let Some((source, old, opened)) = open_version(from_root, from, tag)? else { return Ok(false) };
-    let found = opened.metadata()?;
-    let (target, new) = Directory::holding(root, to, true)?;
+    let Some((source_directory, old_name, open_file)) = open_version(from_root, from, tag)? else { return Ok(false) };
+    let metadata = open_file.metadata()?;
+    let (target_directory, new_name) = Directory::holding(root, to, true)?;
     let temporary = temporary_name();
-    if !is_changeable(&found) || linkat(&source.0, old, &target.0, temporary.as_str(), AtFlags::empty()).is_err() {
+    if !is_changeable(&metadata)
+        || linkat(&source_directory.0, old_name, &target_directory.0, temporary.as_str(), AtFlags::empty()).is_err()
+    {
         return Ok(false);
     }
-    if !target.metadata(&temporary)?.is_some_and(|linked| is_same_file(&linked, &found)) {
-        return target.remove(&temporary).map(|()| false);
+    if !target_directory.metadata(&temporary)?.is_some_and(|link_metadata| is_same_file(&link_metadata, &metadata)) {
+        return target_directory.remove(&temporary).map(|()| false);
     }
-    target.move_in(&target, &temporary, new, Some(&opened)).map(|()| true)
+    target_directory.move_in(&target_directory, &temporary, new_name, Some(&open_file)).map(|()| true)
 }
 
 /// Compares everything in a tag except the change time, which a rename or a link updates.

@@ -167,8 +167,9 @@ impl Reader for InPlace {
             directory => {
                 let directory = directory?;
                 let name = temporary_name();
-                let written = directory.create(&name, 0).and_then(|out| write::write_sparse(&out, 0, b"1"));
-                directory.remove(&name).and(written)
+                let write_result =
+                    directory.create(&name, 0).and_then(|probe_file| write::write_sparse(&probe_file, 0, b"1"));
+                directory.remove(&name).and(write_result)
             }
         })
         .await
@@ -298,22 +299,22 @@ impl StorageBackend for InPlace {
         // A caller with its own blocking thread writes there. Other callers hand the file to the writer threads.
         if has_own_thread() {
             let write = move |root: &Path, path: &RelativePath| {
-                with_directory_of_series(|open| write_whole(open, root, path, &file, &data))
+                with_directory_of_series(|open_directory| write_whole(open_directory, root, path, &file, &data))
             };
             return self.run("write", path, write).await.map(Written::checked);
         }
         let inner = &self.tree.inner;
         inner.check_open(path)?;
         let root = inner.root.clone();
-        let below = path.clone();
-        let under_way = inner.calls.begin();
-        let written = self.writers.run(move |open| {
-            let _under_way = under_way;
+        let relative_path = path.clone();
+        let pending_call = inner.calls.begin();
+        let written = self.writers.run(move |open_directory| {
+            let _pending_call = pending_call;
             // The cached directory may have been removed since the last file. If so, open it again and retry once.
-            write_whole(open, &root, &below, &file, &data).or_else(|error| {
-                *open = OpenDirectory::default();
+            write_whole(open_directory, &root, &relative_path, &file, &data).or_else(|error| {
+                *open_directory = OpenDirectory::default();
                 if error.kind() == ErrorKind::NotFound {
-                    write_whole(open, &root, &below, &file, &data)
+                    write_whole(open_directory, &root, &relative_path, &file, &data)
                 } else {
                     Err(error)
                 }
@@ -332,25 +333,26 @@ impl StorageBackend for InPlace {
         path: &RelativePath,
         file: &File,
         from: &dyn Reader,
-        below: &RelativePath,
+        source_path: &RelativePath,
         tag: &Tag,
     ) -> Result<Option<Written>, TransferError> {
         self.tree.inner.check_replaceable(path)?;
-        let Some((source, _)) = from.open_local(below).await? else { return Ok(None) };
+        let Some((source, _)) = from.open_local(source_path).await? else { return Ok(None) };
         let file = *file;
         let tag = tag.clone();
         self.run("copy", path, move |root, path| {
-            let is_listed = || source.metadata().map(|found| tag_of(&found) == tag && found.len() == file.size);
-            if !is_listed()? {
+            let is_source_unchanged =
+                || source.metadata().map(|metadata| tag_of(&metadata) == tag && metadata.len() == file.size);
+            if !is_source_unchanged()? {
                 return Ok(None);
             }
             with_temporary(root, path, |directory, temporary, name| {
-                let out = directory.create(temporary, file.size)?;
-                write::copy_contents(&source, &out)?;
-                if !is_listed()? {
+                let target_file = directory.create(temporary, file.size)?;
+                write::copy_contents(&source, &target_file)?;
+                if !is_source_unchanged()? {
                     return directory.remove(temporary).map(|()| None);
                 }
-                Ok(Some(Written { tag: publish(directory, temporary, name, &out, &file)?, checked: false }))
+                Ok(Some(Written { tag: publish(directory, temporary, name, &target_file, &file)?, checked: false }))
             })
         })
         .await

@@ -27,19 +27,20 @@ fn ownership_of(found: &Metadata) -> Ownership {
 
 /// An entry's owner, mode and time; `None` if it is gone or the agent may not inspect it.
 pub(super) fn read(inner: &Inner, path: &RelativePath) -> io::Result<Option<Ownership>> {
-    let full = inner.full(path);
-    let stat =
-        |root: &Path, full: &Path| if path.is_root() { fs::metadata(full) } else { write::stat_inside(root, full) };
-    let found = inner.resolved(&full, stat).and_then(|found| {
-        let mut ownership = ownership_of(&found);
-        if !found.is_symlink() {
-            ownership.mode = (found.mode() & S_IFMT) | walk::mode_of(inner, &full, &found)?;
+    let full_path = inner.full(path);
+    let stat = |root: &Path, full_path: &Path| {
+        if path.is_root() { fs::metadata(full_path) } else { write::stat_inside(root, full_path) }
+    };
+    let result = inner.resolved(&full_path, stat).and_then(|metadata| {
+        let mut ownership = ownership_of(&metadata);
+        if !metadata.is_symlink() {
+            ownership.mode = (metadata.mode() & S_IFMT) | walk::mode_of(inner, &full_path, &metadata)?;
         }
         Ok(ownership)
     });
-    match found {
+    match result {
         Err(error) if error.kind() == ErrorKind::PermissionDenied => Ok(None),
-        found => if_inside(found),
+        result => if_inside(result),
     }
 }
 
@@ -47,10 +48,10 @@ pub(super) fn read(inner: &Inner, path: &RelativePath) -> io::Result<Option<Owne
 /// the one that the change is meant for.
 pub(super) fn set(root: &Path, change: &OwnerChange) -> io::Result<Option<Tag>> {
     let wanted = change.ownership;
-    let kind = wanted.mode & S_IFMT;
+    let file_type = wanted.mode & S_IFMT;
     let parent = change.path.parent().unwrap_or_else(RelativePath::root);
     let name = change.path.name().unwrap_or(".");
-    let flags = match kind {
+    let flags = match file_type {
         S_IFDIR => OFlag::O_DIRECTORY,
         S_IFLNK => OFlag::O_PATH,
         _ => OFlag::O_RDONLY,
@@ -59,15 +60,15 @@ pub(super) fn set(root: &Path, change: &OwnerChange) -> io::Result<Option<Tag>> 
     // Open the entry, and check that it is the expected version and needs the change.
     let Some(directory) = if_inside(Directory::open(root, &parent, false))? else { return Ok(None) };
     let Some(entry) = if_inside(directory.entry(name, flags))? else { return Ok(None) };
-    let found = entry.metadata()?;
-    if found.mode() & S_IFMT != kind || (kind != S_IFDIR && tag_of(&found) != change.tag) {
+    let old_metadata = entry.metadata()?;
+    if old_metadata.mode() & S_IFMT != file_type || (file_type != S_IFDIR && tag_of(&old_metadata) != change.tag) {
         return Ok(None);
     }
-    if ownership_of(&found) == wanted {
-        return Ok(Some(tag_of(&found)));
+    if ownership_of(&old_metadata) == wanted {
+        return Ok(Some(tag_of(&old_metadata)));
     }
     let unsupported = |why: String| io::Error::new(ErrorKind::Unsupported, why);
-    if kind != S_IFDIR && found.nlink() > 1 {
+    if file_type != S_IFDIR && old_metadata.nlink() > 1 {
         return Err(unsupported("it has another hard link, which may be outside the copy; remove it".to_owned()));
     }
 
@@ -81,7 +82,7 @@ pub(super) fn set(root: &Path, change: &OwnerChange) -> io::Result<Option<Tag>> 
         },
     )?;
     let time = TimeSpec::new(wanted.mtime_ns.div_euclid(NANOSECONDS), wanted.mtime_ns.rem_euclid(NANOSECONDS));
-    if kind == S_IFLNK {
+    if file_type == S_IFLNK {
         utimensat(&directory, name, &TimeSpec::UTIME_OMIT, &time, UtimensatFlags::NoFollowSymlink)?;
     } else {
         // The mode comes after the owner, because a change of owner clears setuid and setgid.
@@ -90,10 +91,13 @@ pub(super) fn set(root: &Path, change: &OwnerChange) -> io::Result<Option<Tag>> 
     }
 
     // Some file systems ignore such changes without an error, so check what was stored.
-    let stored = entry.metadata()?;
-    if (stored.uid(), stored.gid(), stored.mode()) != (wanted.uid, wanted.gid, wanted.mode) {
-        let has = format!("{}:{} with mode {:o}", stored.uid(), stored.gid(), stored.mode());
-        return Err(unsupported(format!("the file system stores {has} instead of {owner} with {:o}", wanted.mode)));
+    let new_metadata = entry.metadata()?;
+    if (new_metadata.uid(), new_metadata.gid(), new_metadata.mode()) != (wanted.uid, wanted.gid, wanted.mode) {
+        let stored_text = format!("{}:{} with mode {:o}", new_metadata.uid(), new_metadata.gid(), new_metadata.mode());
+        return Err(unsupported(format!(
+            "the file system stores {stored_text} instead of {owner} with {:o}",
+            wanted.mode
+        )));
     }
-    Ok((ownership_of(&stored) == wanted).then(|| tag_of(&stored)))
+    Ok((ownership_of(&new_metadata) == wanted).then(|| tag_of(&new_metadata)))
 }

@@ -57,7 +57,7 @@ pub(super) fn walk(inner: &Inner, found: &mpsc::Sender<Found>) -> Result<Vec<Fou
 pub(super) fn walk_prefixes(
     inner: &Inner,
     prefixes: &[String],
-    found: &mpsc::Sender<Found>,
+    entry_sender: &mpsc::Sender<Found>,
 ) -> Result<bool, TransferError> {
     // An empty root may be the mount point of an unmounted file system, which only a full walk handles.
     let has_entries =
@@ -66,48 +66,51 @@ pub(super) fn walk_prefixes(
         return Ok(false);
     }
     // Group the prefixes by directory, into the exact names and the beginnings of names that are wanted there.
-    let mut wanted = BTreeMap::<&str, (Vec<&str>, Vec<&str>)>::new();
+    let mut wanted_by_directory = BTreeMap::<&str, (Vec<&str>, Vec<&str>)>::new();
     for prefix in prefixes {
-        let exact = prefix.strip_suffix(EXACT);
-        let path = exact.unwrap_or(prefix);
+        let exact_path = prefix.strip_suffix(EXACT);
+        let path = exact_path.unwrap_or(prefix);
         let (directory, name) = path.rsplit_once('/').unwrap_or(("", path));
-        let (names, starts) = wanted.entry(directory).or_default();
-        if exact.is_some() {
-            names.push(name);
+        let (exact_names, name_prefixes) = wanted_by_directory.entry(directory).or_default();
+        if exact_path.is_some() {
+            exact_names.push(name);
         } else {
-            starts.push(name);
+            name_prefixes.push(name);
         }
     }
-    let mut walk = Walk::new(inner, found);
-    'directories: for (path, (names, starts)) in wanted {
+    let mut walk = Walk::new(inner, entry_sender);
+    'directories: for (path, (exact_names, name_prefixes)) in wanted_by_directory {
         // Descend to the directory, and list each directory on the way.
         let mut directory = RelativePath::root();
         for name in path.split_terminator('/') {
-            let Ok(next) = directory.join(name) else { return Ok(false) };
+            let Ok(subdirectory) = directory.join(name) else { return Ok(false) };
             // `look_up` queues a directory for reading. It is dequeued below, so that it is listed without its
             // contents.
-            let waiting = walk.open.len();
-            if inner.view.selector.skips(next.as_str(), true) || !walk.look_up(&directory, &next)? {
+            let queued_before = walk.open.len();
+            let is_directory = true;
+            if inner.view.selector.skips(subdirectory.as_str(), is_directory)
+                || !walk.look_up(&directory, &subdirectory)?
+            {
                 continue 'directories;
             }
-            let is_open = walk.open.len() > waiting
-                && inner.resolved(&inner.full(&next), |_, directory| enter(directory)).is_ok();
+            let is_open = walk.open.len() > queued_before
+                && inner.resolved(&inner.full(&subdirectory), |_, directory| enter(directory)).is_ok();
             if !is_open {
                 return Ok(false);
             }
             let Some(entry) = walk.open.pop() else { return Ok(false) };
             walk.list(entry)?;
-            directory = next;
+            directory = subdirectory;
         }
 
         // Look up the exact names, and scan the directory only if beginnings of names are wanted.
-        for name in names {
+        for name in exact_names {
             let Ok(path) = directory.join(name) else { return Ok(false) };
             walk.look_up(&directory, &path)?;
         }
-        if !starts.is_empty() {
+        if !name_prefixes.is_empty() {
             let Ok(entries) = inner.resolved(&inner.full(&directory), |_, full| enter(full)) else { return Ok(false) };
-            walk.read(&directory, entries, &starts)?;
+            walk.read(&directory, entries, &name_prefixes)?;
         }
     }
     walk.finish().map(|_| true)
@@ -195,18 +198,23 @@ impl<'a> Walk<'a> {
         }
     }
 
-    /// Visits those `entries` of `directory` whose names begin with one of `starts`.
-    fn read(&mut self, directory: &RelativePath, entries: ReadDir, starts: &[&str]) -> Result<(), TransferError> {
+    /// Visits those `entries` of `directory` whose names begin with one of `name_prefixes`.
+    fn read(
+        &mut self,
+        directory: &RelativePath,
+        entries: ReadDir,
+        name_prefixes: &[&str],
+    ) -> Result<(), TransferError> {
         let inner = self.inner;
-        let found = self.found;
+        let entry_sender = self.found;
         for entry in entries {
-            if found.is_closed() {
+            if entry_sender.is_closed() {
                 break;
             }
             match entry {
                 Ok(entry) => {
                     let name = entry.file_name();
-                    if starts.iter().any(|start| name.as_bytes().starts_with(start.as_bytes())) {
+                    if name_prefixes.iter().any(|prefix| name.as_bytes().starts_with(prefix.as_bytes())) {
                         self.visit(directory, &name, &entry.path(), entry.file_type().ok(), || entry.metadata())?;
                     }
                 }
@@ -217,62 +225,65 @@ impl<'a> Walk<'a> {
         Ok(())
     }
 
-    /// Lists the entry `name` of `directory`, or records why it is left out. `full` is its path on this machine.
+    /// Lists the entry `name` of `directory`, or records why it is left out. `full_path` is its local path.
     fn visit(
         &mut self,
         directory: &RelativePath,
         name: &OsStr,
-        full: &Path,
+        full_path: &Path,
         kind: Option<FileType>,
         metadata: impl FnOnce() -> io::Result<Metadata>,
     ) -> Result<(), TransferError> {
         let inner = self.inner;
-        let below = |name: &str| if directory.is_root() { name.to_owned() } else { format!("{directory}/{name}") };
+        let path_text_of =
+            |name: &str| if directory.is_root() { name.to_owned() } else { format!("{directory}/{name}") };
         let is_followed = inner.view.follows_links_within.is_some() && kind.is_some_and(|kind| kind.is_symlink());
-        let is_directory = if is_followed { full.is_dir() } else { kind.is_none_or(|kind| kind.is_dir()) };
-        let text = below(&name.to_string_lossy());
+        let is_directory = if is_followed { full_path.is_dir() } else { kind.is_none_or(|kind| kind.is_dir()) };
+        let path_text = path_text_of(&name.to_string_lossy());
         // The filter comes first, so that an excluded entry is neither inspected nor reported for its name.
-        if inner.view.selector.skips(&text, is_directory) {
+        if inner.view.selector.skips(&path_text, is_directory) {
             return Ok(());
         }
         // A user with limited access to folders must not get protected files, such as the keys of a hub or an agent.
         if !inner.view.folder_access.is_unrestricted()
-            && (inner.view.protected.covers(full) || (is_directory && data_dirs::is_data_dir(full)))
+            && (inner.view.protected.covers(full_path) || (is_directory && data_dirs::is_data_dir(full_path)))
         {
-            inner.skipped.record(text, protected::REASON);
+            inner.skipped.record(path_text, protected::REASON);
             return Ok(());
         }
 
         // Check that the name is one that a dataset can hold.
         let path = match name.to_str().map(|name| directory.join(name)) {
             Some(Ok(path)) => path,
-            Some(Err(error)) => return self.unsupported(&text, text.escape_debug(), error),
+            Some(Err(error)) => return self.unsupported(&path_text, path_text.escape_debug(), error),
             None => {
                 let escaped = name.as_bytes().escape_ascii().to_string();
-                let shown = format!("{}{escaped}", below("").escape_debug());
-                return self.unsupported(&below(&escaped), shown, skipped::not_utf8(is_directory));
+                let shown_name = format!("{}{escaped}", path_text_of("").escape_debug());
+                return self.unsupported(&path_text_of(&escaped), shown_name, skipped::not_utf8(is_directory));
             }
         };
 
         // Inspect the entry, or the target of a followed link.
-        let metadata = if is_followed { self.follow(directory, full) } else { metadata() };
-        let inspected = match metadata {
-            Ok(metadata) => stat_entry("list", inner, &path, full, &metadata).map(|found| (found, metadata)),
+        let metadata = if is_followed { self.follow(directory, full_path) } else { metadata() };
+        let inspection = match metadata {
+            Ok(metadata) => stat_entry("list", inner, &path, full_path, &metadata).map(|found| (found, metadata)),
             // A dangling or looping link leads to no file, so nothing is lost by leaving it out.
             Err(error) if is_followed && (is_gone(&error) || error.raw_os_error() == Some(ELOOP)) => {
                 let why =
                     if is_gone(&error) { "the target of the link does not exist" } else { "the link forms a loop" };
-                inner.skipped.record(text, why);
+                inner.skipped.record(path_text, why);
                 return Ok(());
             }
-            Err(error) if error.kind() == OUTSIDE => return self.unsupported(&text, text.escape_debug(), error),
-            Err(error) => Err(inner.failed("list", &text, error)),
+            Err(error) if error.kind() == OUTSIDE => {
+                return self.unsupported(&path_text, path_text.escape_debug(), error);
+            }
+            Err(error) => Err(inner.failed("list", &path_text, error)),
         };
-        match inspected {
-            Ok((found, metadata)) => self.accept(found, full, &metadata),
+        match inspection {
+            Ok((found, metadata)) => self.accept(found, full_path, &metadata),
             // The entry was removed after its directory was read.
             Err(TransferError::NotFound { .. }) => Ok(()),
-            Err(TransferError::BadEntry { name, why, .. }) => self.unsupported(&text, name, why),
+            Err(TransferError::BadEntry { name, why, .. }) => self.unsupported(&path_text, name, why),
             // Only the name is known. The entry is listed anyway, so that it is not mistaken for deleted.
             Err(TransferError::Denied { .. }) => {
                 let file = File { size: 0, mtime_ns: 0, mode: 0, digest: None };
@@ -412,16 +423,16 @@ pub(super) fn stat_entry(
     op: &'static str,
     inner: &Inner,
     path: &RelativePath,
-    full: &Path,
+    full_path: &Path,
     metadata: &Metadata,
 ) -> Result<Found, TransferError> {
-    let refuse = |why: &str| TransferError::BadEntry {
+    let bad_entry = |why: &str| TransferError::BadEntry {
         backend: inner.name.clone(),
         name: path.as_str().escape_debug().to_string(),
         why: why.to_owned(),
     };
-    let io = |error| inner.failed(op, path.as_str(), error);
-    let mode = || mode_of(inner, full, metadata).map_err(io);
+    let io_error = |error| inner.failed(op, path.as_str(), error);
+    let mode = || mode_of(inner, full_path, metadata).map_err(io_error);
     let kind = metadata.file_type();
     let entry = if kind.is_dir() {
         Entry::Directory { mode: mode()? }
@@ -430,21 +441,21 @@ pub(super) fn stat_entry(
         let mode = mode()?;
         Entry::File(File { size, mtime_ns: mtime_of(metadata), mode, digest: None })
     } else if kind.is_symlink() {
-        let target = fs::read_link(full).map_err(io)?;
-        let target = target.to_str().ok_or_else(|| refuse(skipped::LINK_NOT_UTF8))?;
+        let target = fs::read_link(full_path).map_err(io_error)?;
+        let target = target.to_str().ok_or_else(|| bad_entry(skipped::LINK_NOT_UTF8))?;
         if inner.view.keeps_links {
-            check_link_target(target).map_err(|why| refuse(&why))?;
+            check_link_target(target).map_err(|why| bad_entry(&why))?;
         } else {
             let hint = "--follow-links (followLinks) takes its target instead";
-            check_link(path, target).map_err(|why| refuse(&format!("{why}; {hint}")))?;
+            check_link(path, target).map_err(|why| bad_entry(&format!("{why}; {hint}")))?;
         }
         Entry::Symlink { target: target.to_owned() }
     } else if kind.is_fifo() {
-        return Err(refuse(skipped::FIFO));
+        return Err(bad_entry(skipped::FIFO));
     } else if kind.is_socket() {
-        return Err(refuse(skipped::SOCKET));
+        return Err(bad_entry(skipped::SOCKET));
     } else {
-        return Err(refuse(skipped::DEVICE));
+        return Err(bad_entry(skipped::DEVICE));
     };
     Ok(Found { path: path.clone(), entry, tag: tag_of(metadata) })
 }

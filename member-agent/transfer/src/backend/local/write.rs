@@ -67,22 +67,22 @@ pub(super) fn make_parents(root: &Path, full: &Path) -> io::Result<()> {
 }
 
 /// Creates a directory and its parents, replacing a file that an earlier version of the tree had there.
-pub(super) fn make_directories(root: &Path, full: &Path) -> io::Result<()> {
-    if stat_inside(root, full).is_ok_and(|found| found.is_dir()) {
+pub(super) fn make_directories(root: &Path, full_path: &Path) -> io::Result<()> {
+    if stat_inside(root, full_path).is_ok_and(|metadata| metadata.is_dir()) {
         return Ok(());
     }
     fs::create_dir_all(root)?;
-    let Ok(below) = full.strip_prefix(root) else { return Err(io::ErrorKind::InvalidInput.into()) };
-    let mut at = root.to_owned();
-    for component in below.components() {
-        at.push(component);
-        match fs::symlink_metadata(&at) {
-            Ok(found) if found.is_dir() => {}
+    let Ok(relative_path) = full_path.strip_prefix(root) else { return Err(io::ErrorKind::InvalidInput.into()) };
+    let mut current_path = root.to_owned();
+    for component in relative_path.components() {
+        current_path.push(component);
+        match fs::symlink_metadata(&current_path) {
+            Ok(metadata) if metadata.is_dir() => {}
             Ok(_) => {
-                fs::remove_file(&at)?;
-                create_directory(&at)?;
+                fs::remove_file(&current_path)?;
+                create_directory(&current_path)?;
             }
-            Err(error) if error.kind() == io::ErrorKind::NotFound => create_directory(&at)?,
+            Err(error) if error.kind() == io::ErrorKind::NotFound => create_directory(&current_path)?,
             Err(error) => return Err(error),
         }
     }
@@ -195,21 +195,21 @@ pub(super) fn evict(file: &FsFile) -> io::Result<()> {
 /// Writes data at `offset`, skipping whole runs of zeros, since the file starts out zero-filled.
 pub(super) fn write_sparse(file: &FsFile, offset: u64, data: &[u8]) -> io::Result<()> {
     // The index in `data` at which the unwritten bytes begin; `None` while a hole is being skipped.
-    let mut start = None;
+    let mut pending_start = None;
     for (number, run) in data.chunks(ZERO_RUN).enumerate() {
-        let at = number * ZERO_RUN;
-        match (start, is_zero(run)) {
-            (None, false) => start = Some(at),
+        let run_start = number * ZERO_RUN;
+        match (pending_start, is_zero(run)) {
+            (None, false) => pending_start = Some(run_start),
             // Write the pending bytes when a hole begins, or when they have reached the size of one write.
-            (Some(from), is_hole) if is_hole || at - from >= LONGEST_WRITE => {
-                file.write_all_at(&data[from..at], offset + from as u64)?;
-                start = (!is_hole).then_some(at);
+            (Some(write_start), is_hole) if is_hole || run_start - write_start >= LONGEST_WRITE => {
+                file.write_all_at(&data[write_start..run_start], offset + write_start as u64)?;
+                pending_start = (!is_hole).then_some(run_start);
             }
             _ => {}
         }
     }
-    match start {
-        Some(from) => file.write_all_at(&data[from..], offset + from as u64),
+    match pending_start {
+        Some(write_start) => file.write_all_at(&data[write_start..], offset + write_start as u64),
         None => Ok(()),
     }
 }
@@ -225,12 +225,13 @@ fn is_zero(run: &[u8]) -> bool {
 pub(super) fn finish(out: &FsFile, file: &File, is_copy: bool) -> io::Result<Tag> {
     let file = File { mode: written_mode(file.mode), ..*file };
     out.set_permissions(Permissions::from_mode(file.mode))?;
-    let distance = Duration::from_nanos(file.mtime_ns.unsigned_abs());
-    let time: SystemTime = if file.mtime_ns < 0 { UNIX_EPOCH - distance } else { UNIX_EPOCH + distance };
+    let distance_from_epoch = Duration::from_nanos(file.mtime_ns.unsigned_abs());
+    let time: SystemTime =
+        if file.mtime_ns < 0 { UNIX_EPOCH - distance_from_epoch } else { UNIX_EPOCH + distance_from_epoch };
     out.set_modified(time)?;
-    let stored = out.metadata()?;
-    let mode = stored.mode() & 0o7777;
-    let mtime_ns = mtime_of(&stored);
+    let stored_metadata = out.metadata()?;
+    let mode = stored_metadata.mode() & 0o7777;
+    let mtime_ns = mtime_of(&stored_metadata);
     let unsupported = |what: String| {
         let why = format!("the file system stores {what}; a copy needs one that keeps modes and times exactly");
         Err(io::Error::new(io::ErrorKind::Unsupported, why))
@@ -239,10 +240,10 @@ pub(super) fn finish(out: &FsFile, file: &File, is_copy: bool) -> io::Result<Tag
         return unsupported(format!("mode {mode:o} instead of {:o}", file.mode));
     }
     if is_copy && mtime_ns != file.mtime_ns {
-        let shown = |nanoseconds: i64| Timestamp::from_nanosecond(nanoseconds.into()).unwrap_or_default();
-        return unsupported(format!("the time {} instead of {}", shown(mtime_ns), shown(file.mtime_ns)));
+        let as_timestamp = |nanoseconds: i64| Timestamp::from_nanosecond(nanoseconds.into()).unwrap_or_default();
+        return unsupported(format!("the time {} instead of {}", as_timestamp(mtime_ns), as_timestamp(file.mtime_ns)));
     }
-    Ok(tag_of(&stored))
+    Ok(tag_of(&stored_metadata))
 }
 
 /// Makes `files` durable. If the list is empty or long, syncs the whole file system of `root` instead.
@@ -280,13 +281,13 @@ pub(super) fn is_empty_directory(path: &Path) -> io::Result<bool> {
 
 /// Tests write access by creating and removing a file in `root`, or in its nearest existing ancestor.
 pub(super) fn probe(root: &Path) -> io::Result<()> {
-    let mut at = root;
-    while !at.try_exists()? {
-        at = at.parent().ok_or(io::ErrorKind::NotFound)?;
+    let mut directory = root;
+    while !directory.try_exists()? {
+        directory = directory.parent().ok_or(io::ErrorKind::NotFound)?;
     }
-    let file = at.join(format!("{PROBE}{}-{:08x}", std::process::id(), rand::random::<u32>()));
-    let out = OpenOptions::new().write(true).create_new(true).open(&file)?;
-    let written = out.write_all_at(b"1", 0);
-    fs::remove_file(file)?;
-    written
+    let probe_path = directory.join(format!("{PROBE}{}-{:08x}", std::process::id(), rand::random::<u32>()));
+    let probe_file = OpenOptions::new().write(true).create_new(true).open(&probe_path)?;
+    let write_result = probe_file.write_all_at(b"1", 0);
+    fs::remove_file(probe_path)?;
+    write_result
 }

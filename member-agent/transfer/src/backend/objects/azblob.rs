@@ -78,8 +78,9 @@ impl From<Blob> for Object {
     fn from(Blob { name, properties, metadata, .. }: Blob) -> Self {
         // An empty blob with the folder mark is a directory. A name that ends with a slash is an ordinary directory
         // marker instead.
-        let is_marked = metadata.iter().any(|(name, value)| name.eq_ignore_ascii_case(IS_FOLDER) && value == "true");
-        let is_marked = is_marked && !name.ends_with('/');
+        let has_folder_mark =
+            metadata.iter().any(|(name, value)| name.eq_ignore_ascii_case(IS_FOLDER) && value == "true");
+        let is_marked = has_folder_mark && !name.ends_with('/');
         let mut object = Self {
             key: name,
             version: unquoted(&properties.etag),
@@ -218,19 +219,22 @@ impl Azure {
     async fn wait_for_copy(&self, key: &str, id: &str) -> Result<Option<Object>, TransferError> {
         let mut backoff = Backoff::new(FIRST_PAUSE, MAX_PAUSE);
         let mut progress = None;
-        let mut since = Instant::now();
-        while since.elapsed() < COMPLETE_LIMIT {
+        let mut last_advanced_at = Instant::now();
+        while last_advanced_at.elapsed() < COMPLETE_LIMIT {
             let reply = self.request("copy", Method::HEAD, key).send().await?;
+            let is_superseded = reply.header("x-ms-copy-id").is_some_and(|current_id| current_id != id);
+            if is_superseded {
+                return Ok(None);
+            }
             match reply.header("x-ms-copy-status") {
-                _ if reply.header("x-ms-copy-id").is_some_and(|other| other != id) => return Ok(None),
                 Some("success") => return Ok(Some(object(key, &reply))),
                 Some("pending") => {}
                 _ => return Ok(None),
             }
-            let latest = reply.header("x-ms-copy-progress").map(str::to_owned);
-            if latest != progress {
-                progress = latest;
-                since = Instant::now();
+            let latest_progress = reply.header("x-ms-copy-progress").map(str::to_owned);
+            if latest_progress != progress {
+                progress = latest_progress;
+                last_advanced_at = Instant::now();
             }
             tokio::time::sleep(backoff.next_delay()).await;
         }

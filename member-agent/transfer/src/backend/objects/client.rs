@@ -112,9 +112,9 @@ impl Client {
         // If the source object has no mode, its copy must not get one. A later download would otherwise take the
         // default for a real mode. An empty object may be a directory marker, whose default mode is that of a
         // directory.
-        let is_default = file.mode == FILE_MODE || (file.size == 0 && file.mode == DIRECTORY_MODE);
-        let is_unstated = is_default && attributes.has_mode.0 == Some(false);
-        let mode = if is_unstated { "none".to_owned() } else { format!("{:o}", file.mode) };
+        let is_default_mode = file.mode == FILE_MODE || (file.size == 0 && file.mode == DIRECTORY_MODE);
+        let source_has_no_mode = is_default_mode && attributes.has_mode.0 == Some(false);
+        let mode = if source_has_no_mode { "none".to_owned() } else { format!("{:o}", file.mode) };
         stored.metadata.insert(self.dialect.mode.to_owned(), mode);
         stored.metadata.insert(MTIME.to_owned(), show_seconds(file.mtime_ns));
         stored
@@ -347,9 +347,9 @@ impl<'a> Request<'a> {
             match Box::pin(self.send_once(with_crc)).await {
                 // The expected rejection is wrapped in `Ok`, so that it is not retried.
                 Err(error @ TransferError::Damaged { .. }) if self.expects_damage => Ok(Err(error)),
-                done => {
-                    is_unsure.fetch_or(done.as_ref().is_err_and(TransferError::is_transient), Ordering::Relaxed);
-                    done.map(Ok)
+                result => {
+                    is_unsure.fetch_or(result.as_ref().is_err_and(TransferError::is_transient), Ordering::Relaxed);
+                    result.map(Ok)
                 }
             }
         };
@@ -357,7 +357,7 @@ impl<'a> Request<'a> {
         let with_crc = !self.crc_headers.is_empty() && (self.expects_damage || self.client.sends_crc());
         match retried(|| attempt(with_crc)).await {
             Err(error) if with_crc && !self.expects_damage && may_refuse_crc(&error) => {}
-            done => return done?,
+            result => return result?,
         }
         // Blame the CRC only if the same request succeeds without it.
         let reply = retried(|| attempt(false)).await??;
@@ -376,34 +376,34 @@ impl<'a> Request<'a> {
         let own_class = attributes.storage_class.as_deref().filter(|_| self.client.options.keeps_classes);
         let is_unsure = AtomicBool::new(false);
         let mut class = own_class;
-        let mut tags_refused: Option<String> = None;
-        let mut lacks_class = false;
+        let mut tags_refusal_code: Option<String> = None;
+        let mut store_lacks_class = false;
         loop {
             let mut request = self.clone().creating_in(class, attributes.metadata.contains_key(MTIME));
-            let mut described = attributes.to_headers(&support.limits.headers);
-            described.retain(|(name, _)| tags_refused.is_none() || name != support.limits.headers.tags);
-            request.headers.extend(described.into_iter().map(|(name, value)| (name.into(), value)));
+            let mut attribute_headers = attributes.to_headers(&support.limits.headers);
+            attribute_headers.retain(|(name, _)| tags_refusal_code.is_none() || name != support.limits.headers.tags);
+            request.headers.extend(attribute_headers.into_iter().map(|(name, value)| (name.into(), value)));
             let error = match request.send_noting(&is_unsure).await {
                 Ok(reply) => {
                     // Remember what had to be left out, so that later writes omit it from the start.
-                    if let (Some(refused), None) = (own_class, class) {
-                        support.class_refused(refused);
+                    if let (Some(refused_class), None) = (own_class, class) {
+                        support.class_refused(refused_class);
                     }
-                    if let Some(code) = &tags_refused {
+                    if let Some(code) = &tags_refusal_code {
                         support.tags_refused(attributes, code);
                     }
                     return Ok(Creation { reply, may_be_repeated: is_unsure.into_inner() });
                 }
                 Err(error) => error,
             };
-            lacks_class |= names_storage_class(&error);
+            store_lacks_class |= names_storage_class(&error);
             match refusal_of_tags(&error) {
                 // The error may be about the class or the tags, so try without the class first.
-                refusal if class.is_some() && (lacks_class || refusal.is_some()) => class = None,
+                refusal if class.is_some() && (store_lacks_class || refusal.is_some()) => class = None,
                 // Then try without the tags, and with the class again unless the store is known to lack it.
-                Some(code) if !attributes.tags.is_empty() && tags_refused.is_none() => {
-                    tags_refused = Some(code.to_owned());
-                    class = own_class.filter(|_| !lacks_class);
+                Some(code) if !attributes.tags.is_empty() && tags_refusal_code.is_none() => {
+                    tags_refusal_code = Some(code.to_owned());
+                    class = own_class.filter(|_| !store_lacks_class);
                 }
                 _ => return Err(error),
             }
@@ -419,20 +419,20 @@ impl<'a> Request<'a> {
             return match self.send().await {
                 Ok(reply) if is_transcoded(&reply) => Err(self.client.unpacked(self.path)),
                 Err(error) if is_too_long(&error) => Err(self.client.unpacked(self.path)),
-                done => done,
+                result => result,
             };
         }
         // Keep a suspect reply as the fallback. There is none if the reply was longer than expected.
-        let first = match self.send().await {
+        let first_reply = match self.send().await {
             Ok(reply) if self.client.dialect.may_unpack && may_be_unpacked(&self.method, &reply) => Some(reply),
             Err(error) if self.client.dialect.may_unpack && is_too_long(&error) => None,
-            done => return done,
+            result => return result,
         };
         match self.clone().header("accept-encoding", "gzip").send().await {
             // A response that the server compressed on the fly has no content length.
             Ok(reply) if reply.header("content-encoding").and(reply.header("content-length")).is_some() => Ok(reply),
             Err(error) if !is_too_long(&error) => Err(error),
-            _ => first.ok_or_else(|| self.client.unpacked(self.path)),
+            _ => first_reply.ok_or_else(|| self.client.unpacked(self.path)),
         }
     }
 
@@ -487,27 +487,27 @@ impl<'a> Request<'a> {
     /// renewable credential.
     pub(super) async fn send_once(&self, with_crc: bool) -> Result<Reply, TransferError> {
         let Self { client, op, path, .. } = *self;
-        let current = || client.current.locked();
+        let current_route = || client.current.locked();
         let bucket = &client.bucket;
         let endpoint = &client.route.account.endpoint;
         let dialect = client.dialect;
         let mut corrections = 0;
         let mut may_renew = true;
-        let has_dots = self.url.split('?').take(1).any(has_dot_segment);
+        let has_dot_segments = self.url.split('?').take(1).any(has_dot_segment);
         // S3 decodes a key's slashes before it checks the signature. Some other stores check the path as it was sent.
-        let mut signs_escaped = false;
+        let mut signs_escaped_path = false;
         loop {
             // Build, sign and send the request.
-            let route = current().clone();
+            let route = current_route().clone();
             let mut parts = self.parts(&route.url, with_crc)?;
-            if signs_escaped {
+            if signs_escaped_path {
                 self.escape_slashes(&mut parts)?;
             }
-            let signed = route.account.signer.sign(op, &mut parts).await?;
+            let used_credential = route.account.signer.sign(op, &mut parts).await?;
             if client.has_custom_domain {
                 parts.uri = self.parts(endpoint, with_crc)?.uri;
             }
-            if has_dots && (client.has_custom_domain || !signs_escaped) {
+            if has_dot_segments && (client.has_custom_domain || !signs_escaped_path) {
                 self.escape_slashes(&mut parts)?;
             }
             let request = http::Request::from_parts(parts, self.body.clone());
@@ -523,20 +523,20 @@ impl<'a> Request<'a> {
             // Repeat the request with the region or addressing style that the store asks for.
             if dialect.redirects
                 && corrections < MAX_CORRECTIONS
-                && let Some(corrected) = route.corrected(bucket, &reply)
+                && let Some(corrected_route) = route.corrected(bucket, &reply)
             {
-                *current() = Arc::new(corrected);
+                *current_route() = Arc::new(corrected_route);
                 corrections += 1;
                 continue;
             }
             // The store may have checked the signature against the escaped path, so sign that path instead.
-            if has_dots && !signs_escaped && reply.status == StatusCode::FORBIDDEN {
-                signs_escaped = true;
+            if has_dot_segments && !signs_escaped_path && reply.status == StatusCode::FORBIDDEN {
+                signs_escaped_path = true;
                 continue;
             }
             let is_head = self.method == Method::HEAD;
             let error = Failed { op, backend: &client.name, bucket, endpoint, path, dialect, is_head }.with(&reply);
-            if has_dots
+            if has_dot_segments
                 && matches!(&error, TransferError::CredentialsRefused { code, .. } if code == "SignatureDoesNotMatch")
             {
                 // The store or a proxy has normalized the path, which says nothing about the credentials.
@@ -544,7 +544,8 @@ impl<'a> Request<'a> {
             }
             // Repeat the request once if its credential was refused and can be renewed.
             let is_refused = matches!(error, TransferError::CredentialsRefused { .. });
-            let will_renew = is_refused && std::mem::take(&mut may_renew) && route.account.signer.refused(&signed);
+            let will_renew =
+                is_refused && std::mem::take(&mut may_renew) && route.account.signer.refused(&used_credential);
             if !will_renew {
                 return Err(error);
             }
@@ -566,11 +567,13 @@ impl<'a> Request<'a> {
     /// Builds the unsigned method, URL and headers of one attempt. The payload's checksum is its CRC if `with_crc` is
     /// set, and otherwise its MD5.
     fn parts(&self, bucket_url: &str, with_crc: bool) -> Result<Parts, TransferError> {
-        let url = match &self.client.options.user_project {
-            _ if self.url.starts_with('/') => [bucket_url, &self.url].concat(),
+        let url = if self.url.starts_with('/') {
+            [bucket_url, &self.url].concat()
+        } else if let Some(project) = &self.client.options.user_project {
             // The JSON API of GCS takes the billing project as a query parameter.
-            Some(project) => self.clone().query("userProject", project).url,
-            None => self.url.clone(),
+            self.clone().query("userProject", project).url
+        } else {
+            self.url.clone()
         };
         let mut builder = http::Request::builder().method(self.method.clone()).uri(url);
         let crc_headers: &[Header] = if with_crc { &self.crc_headers } else { &[] };

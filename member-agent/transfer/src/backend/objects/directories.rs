@@ -46,10 +46,10 @@ impl Objects {
         let mut range = KeyRange::all(&prefix);
         let mut page = self.page(range.clone(), self.dialect.page).await?;
         let directory_of = |object: &Object| Some(object.key.strip_prefix(&prefix)?.split_once('/')?.0.to_owned());
-        let subdirectories = page.objects.iter().filter_map(directory_of).collect::<BTreeSet<_>>().len();
+        let subdirectory_count = page.objects.iter().filter_map(directory_of).collect::<BTreeSet<_>>().len();
         // Split only a directory that has several pages, and whose first page shows a few large subdirectories.
         if !page.next.is_empty()
-            && (1..=DIRECTORIES_PER_PAGE).contains(&subdirectories)
+            && (1..=DIRECTORIES_PER_PAGE).contains(&subdirectory_count)
             && let Some((objects, directories)) = self.service.list_level(&prefix).await?
         {
             let _ = pages.send(objects).await;

@@ -100,25 +100,26 @@ impl Failed<'_> {
         self.classify(reply.status.as_u16(), &code[..code.floor_char_boundary(100)], message)
     }
 
-    /// Turns a store's answer into an error, with advice where the cause is known. `given` is the store's error code.
-    fn classify(&self, status: u16, given: &str, message: &str) -> TransferError {
+    /// Turns a store's answer into an error, with advice where the cause is known.
+    fn classify(&self, status: u16, store_code: &str, message: &str) -> TransferError {
         let op = self.op;
         let backend = self.backend.to_owned();
         let path = self.path.to_owned();
-        let code = given.to_owned();
+        let code = store_code.to_owned();
         let has_s3_errors = self.dialect.has_s3_errors;
-        let lower = message.to_ascii_lowercase();
-        let says = |phrases: &[&str]| phrases.iter().any(|phrase| lower.contains(phrase));
+        let lowercase_message = message.to_ascii_lowercase();
+        let message_has = |phrases: &[&str]| phrases.iter().any(|phrase| lowercase_message.contains(phrase));
         // The first letter is left out of one pattern, so that it matches in both upper and lower case.
-        let is_about_key = given.contains("ustomerEncryptionKey") || given.contains("CustomerSpecifiedEncryption");
-        let is_about_kms = given.starts_with("KMS.") || message.contains("kms:") || message.contains("KMS");
+        let is_about_key =
+            store_code.contains("ustomerEncryptionKey") || store_code.contains("CustomerSpecifiedEncryption");
+        let is_about_kms = store_code.starts_with("KMS.") || message.contains("kms:") || message.contains("KMS");
         let is_about_lock =
-            LOCK_CODES.iter().any(|part| given.to_ascii_lowercase().contains(part)) || says(&LOCK_PHRASES);
+            LOCK_CODES.iter().any(|part| store_code.to_ascii_lowercase().contains(part)) || message_has(&LOCK_PHRASES);
         // The order matters. Stores send one status for many causes, so the arms that recognize a code or a message
         // come before the general arm for their status.
-        match (status, given) {
+        match (status, store_code) {
             (_, "ContainerNotFound" | "NoSuchBucket") => self.no_bucket(),
-            (404, _) if lower.starts_with("the specified bucket does not exist") => self.no_bucket(),
+            (404, _) if lowercase_message.starts_with("the specified bucket does not exist") => self.no_bucket(),
             // The store has taken the bucket's name for a key. This must not be mistaken for an empty prefix.
             (404, _) | (400, "InvalidUri")
                 if op == "list"
@@ -127,16 +128,18 @@ impl Failed<'_> {
                 let why = format!("its endpoint {} includes the name of the bucket; use {server}", self.endpoint);
                 TransferError::BadLocation { uri: backend, why }
             }
-            _ if THROTTLED.contains(&given) || given.contains("Throttl") => {
+            _ if THROTTLED.contains(&store_code) || store_code.contains("Throttl") => {
                 TransferError::Server { op, backend, path, status: 429, code }
             }
-            _ if status == 507 || FULL.contains(&given) => TransferError::NoSpace { op, backend, path },
-            _ if status == 408 || TRANSIENT.contains(&given) => {
+            _ if status == 507 || FULL.contains(&store_code) => TransferError::NoSpace { op, backend, path },
+            _ if status == 408 || TRANSIENT.contains(&store_code) => {
                 TransferError::Unreachable { op, backend, why: format!("status {status} {code}") }
             }
             // The message is checked too, because Azurite gives the same code for a wrong key.
-            (_, "AuthorizationFailure") if says(&["not authorized to perform"]) => self.refused(given, NETWORK_RULES),
-            _ if status == 401 || CREDENTIALS.contains(&given) => {
+            (_, "AuthorizationFailure") if message_has(&["not authorized to perform"]) => {
+                self.refused(store_code, NETWORK_RULES)
+            }
+            _ if status == 401 || CREDENTIALS.contains(&store_code) => {
                 TransferError::CredentialsRefused { op, backend, code }
             }
             // The answer to a HEAD has no body, and so cannot say `SlowDown`.
@@ -148,42 +151,47 @@ impl Failed<'_> {
                 self.refused("BlobArchived", ARCHIVED_TARGET)
             }
             (_, ARCHIVED_CODE | "BlobArchived" | "BlobBeingRehydrated") => self.refused(ARCHIVED_CODE, ARCHIVED),
-            (_, "RequestTimeTooSkewed") => self.refused(given, CLOCK),
-            _ if has_s3_errors && says(&["request has expired", "not yet valid", "not valid yet"]) => {
-                self.refused(given, CLOCK)
+            (_, "RequestTimeTooSkewed") => self.refused(store_code, CLOCK),
+            _ if has_s3_errors && message_has(&["request has expired", "not yet valid", "not valid yet"]) => {
+                self.refused(store_code, CLOCK)
             }
             // MinIO names KMS even if AES256 was requested, because it needs a key server for any encryption.
-            _ if has_s3_errors && says(&["kms is not configured"]) => self.refused(given, NO_ENCRYPTION),
-            _ if has_s3_errors && is_about_kms => self.refused(given, KMS),
-            _ if has_s3_errors && PATH_STYLE.contains(&given) => self.refused(given, VIRTUAL_HOST),
+            _ if has_s3_errors && message_has(&["kms is not configured"]) => self.refused(store_code, NO_ENCRYPTION),
+            _ if has_s3_errors && is_about_kms => self.refused(store_code, KMS),
+            _ if has_s3_errors && PATH_STYLE.contains(&store_code) => self.refused(store_code, VIRTUAL_HOST),
             (404, _) => TransferError::NotFound { op, backend, path },
             (_, "PermanentRedirect" | "IllegalLocationConstraintException" | INVALID_REGION) => {
-                self.refused(given, REGION)
+                self.refused(store_code, REGION)
             }
-            (_, INVALID_CLASS) => self.refused(given, STORAGE_CLASS),
-            (400..=499, _) if is_about_lock => self.refused(given, LOCKED),
-            (403, _) if op != "remove" && says(&["storage.objects.delete"]) => self.refused(given, REPLACING),
-            (403, _) if says(&["using the specified endpoint"]) => self.refused(given, REGION),
-            (_, "PublicEndpointForbidden") if !has_s3_errors => self.refused(given, CUSTOM_DOMAIN),
-            (400, _) if !has_s3_errors && says(&["requester pays"]) => self.refused(given, USER_PROJECT),
-            _ if is_about_key => self.refused(given, CUSTOMER_KEY),
-            (400, _) if says(&["stored using a form of server side encryption"]) => {
+            (_, INVALID_CLASS) => self.refused(store_code, STORAGE_CLASS),
+            (400..=499, _) if is_about_lock => self.refused(store_code, LOCKED),
+            (403, _) if op != "remove" && message_has(&["storage.objects.delete"]) => {
+                self.refused(store_code, REPLACING)
+            }
+            (403, _) if message_has(&["using the specified endpoint"]) => self.refused(store_code, REGION),
+            (_, "PublicEndpointForbidden") if !has_s3_errors => self.refused(store_code, CUSTOM_DOMAIN),
+            (400, _) if !has_s3_errors && message_has(&["requester pays"]) => self.refused(store_code, USER_PROJECT),
+            _ if is_about_key => self.refused(store_code, CUSTOMER_KEY),
+            (400, _) if message_has(&["stored using a form of server side encryption"]) => {
                 let code = format!("{code} (it is encrypted with a customer's key: set `sse_customer_key`)");
                 TransferError::Server { op, backend, path, status, code }
             }
-            _ if BLOCKED.contains(&given) => self.refused(given, POLICY),
+            _ if BLOCKED.contains(&store_code) => self.refused(store_code, POLICY),
             // S3 calls every missing permission `AccessDenied`, so another code means a policy. Other APIs have many
             // codes.
-            (403, _) if has_s3_errors && !["", "AccessDenied"].contains(&given) => self.refused(given, POLICY),
-            (403, _) => TransferError::Denied { op, backend, path, cause: cause_of_denial(given, message) },
+            (403, _) if has_s3_errors && !["", "AccessDenied"].contains(&store_code) => {
+                self.refused(store_code, POLICY)
+            }
+            (403, _) => TransferError::Denied { op, backend, path, cause: cause_of_denial(store_code, message) },
             (405, _) if has_s3_errors => TransferError::ReadOnly { op, backend, path },
             // The JSON API of GCS and Azurite have no error code for a checksum mismatch, so their message is searched.
             (400, _)
-                if DAMAGED.contains(&given) || (!has_s3_errors && (given == "InvalidDigest" || says(&["md5"]))) =>
+                if DAMAGED.contains(&store_code)
+                    || (!has_s3_errors && (store_code == "InvalidDigest" || message_has(&["md5"]))) =>
             {
                 TransferError::Damaged { op, backend, path, code }
             }
-            (412, _) if !given.starts_with("Lease") => TransferError::Changed { backend, path },
+            (412, _) if !store_code.starts_with("Lease") => TransferError::Changed { backend, path },
             _ => TransferError::Server { op, backend, path, status, code },
         }
     }

@@ -135,13 +135,13 @@ impl Service for Gcs {
         Ok(key_ranges::Page { objects: sizes.collect(), next: next_page_token.unwrap_or_default() })
     }
 
-    async fn list(&self, range: &KeyRange, most: usize) -> Result<Page, TransferError> {
+    async fn list(&self, range: &KeyRange, max_results: usize) -> Result<Page, TransferError> {
         let request = self.listing("o", &range.prefix, &range.token).query("startOffset", &range.after);
-        let request = request.query("maxResults", &most.to_string());
+        let request = request.query("maxResults", &max_results.to_string());
         let Listing { items, next_page_token } = request.json().await?;
         let objects = items.iter().map(|item| self.object(item)).collect::<Result<_, _>>()?;
-        let listed = self.listed.clone();
-        if let Err(error) = blocking(move || Ok(listed.keep(&items))).await? {
+        let metadata_cache = self.listed.clone();
+        if let Err(error) = blocking(move || Ok(metadata_cache.keep(&items))).await? {
             tracing::debug!(%error, "cannot keep the metadata of a listing");
         }
         Ok(Page { objects, next: next_page_token.unwrap_or_default() })
@@ -178,10 +178,10 @@ impl Service for Gcs {
         let mut resource = describing(attributes, self.client.options.storage_class.as_deref());
         resource["md5Hash"] = payload.content_md5().into();
         let boundary = format!("{:032x}", rand::random::<u128>());
-        let kind = resource["contentType"].as_str().unwrap_or_default();
-        let before = format!(
+        let content_type = resource["contentType"].as_str().unwrap_or_default();
+        let body_head = format!(
             "--{boundary}\r\nContent-Type: application/json; charset=UTF-8\r\n\r\n{resource}\r\n\
-             --{boundary}\r\nContent-Type: {kind}\r\n\r\n"
+             --{boundary}\r\nContent-Type: {content_type}\r\n\r\n"
         );
         let request = client
             .request("write", Method::POST, key)
@@ -192,7 +192,7 @@ impl Service for Gcs {
             .query("name", key)
             .encrypted()
             .header("content-type", format!("multipart/related; boundary={boundary}"))
-            .body([before.as_bytes(), &payload.data, format!("\r\n--{boundary}--\r\n").as_bytes()].concat());
+            .body([body_head.as_bytes(), &payload.data, format!("\r\n--{boundary}--\r\n").as_bytes()].concat());
         request.probing(payload.is_probe).json().await.map(created)
     }
 
@@ -242,8 +242,10 @@ impl Service for Gcs {
     async fn remove_unlisted_directories(&self) -> Result<(), TransferError> {
         // A failure of the first request counts as no folders: flat buckets and emulators refuse it in various ways,
         // and empty folders hold no data.
-        let first = self.listing("folders", &self.client.prefix, "").send_once(false).await.ok();
-        let mut page: Listing = first.and_then(|reply| serde_json::from_slice(&reply.body).ok()).unwrap_or_default();
+        let with_crc = false;
+        let first_reply = self.listing("folders", &self.client.prefix, "").send_once(with_crc).await.ok();
+        let mut page: Listing =
+            first_reply.and_then(|reply| serde_json::from_slice(&reply.body).ok()).unwrap_or_default();
         let mut folders = Vec::new();
         loop {
             folders.extend(page.items.into_iter().map(|folder| folder.name));
@@ -255,7 +257,7 @@ impl Service for Gcs {
             let url = json_url(&self.client, &format!("folders/{}", encoded(&name)));
             match self.client.request("remove", Method::DELETE, &name).at(url).send().await {
                 Err(TransferError::NotFound { .. } | TransferError::Denied { .. }) => Ok(()),
-                done => done.map(drop),
+                result => result.map(drop),
             }
         })
         .await

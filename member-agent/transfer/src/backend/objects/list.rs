@@ -135,18 +135,19 @@ impl Objects {
         wanted: Wanted,
         found: &mpsc::Sender<Found>,
     ) -> Result<bool, TransferError> {
-        let prefixes: Vec<_> = prefixes.iter().map(|below| format!("{}{below}", self.client.prefix)).collect();
+        let prefixes: Vec<_> =
+            prefixes.iter().map(|relative_prefix| format!("{}{relative_prefix}", self.client.prefix)).collect();
         let (pages, receiver) = mpsc::channel(QUEUED_PAGES);
-        let list = async move {
+        let list_all = async move {
             let pages = &pages;
-            let list = |prefix: String| async move {
+            let list_prefix = |prefix: String| async move {
                 if self.dialect.lists_from_key {
                     key_ranges::list(&prefix, |range| self.page(range, self.dialect.page), pages).await
                 } else {
                     self.list_by_directories(prefix, pages).await
                 }
             };
-            stream::iter(prefixes).map(list).buffer_unordered(CONCURRENT_PREFIXES).try_collect::<()>().await
+            stream::iter(prefixes).map(list_prefix).buffer_unordered(CONCURRENT_PREFIXES).try_collect::<()>().await
         };
         let saw_object = AtomicBool::new(false);
         let entry_of = |object: Object| {
@@ -155,7 +156,7 @@ impl Objects {
             }
             self.entries_of(object, wanted)
         };
-        futures::try_join!(list, forward(receiver, entry_of, found))?;
+        futures::try_join!(list_all, forward(receiver, entry_of, found))?;
         Ok(saw_object.into_inner())
     }
 
@@ -178,17 +179,21 @@ impl Objects {
 
     /// The entry for a listed object; `None` for the root, and for an object that is skipped or has vanished.
     pub(super) async fn listed(&self, object: Object, wanted: Wanted) -> Result<Option<Found>, TransferError> {
-        let below = self.client.below(&object.key);
-        let has_modes = self.dialect.has_directory_modes;
-        let name = if has_modes { below.strip_suffix('/').unwrap_or(below) } else { below.trim_end_matches('/') };
-        let is_root = if has_modes { below.is_empty() } else { name.is_empty() };
-        if is_root || self.selector.skips_key(below) {
+        let relative_key = self.client.below(&object.key);
+        let has_directory_modes = self.dialect.has_directory_modes;
+        let name = if has_directory_modes {
+            relative_key.strip_suffix('/').unwrap_or(relative_key)
+        } else {
+            relative_key.trim_end_matches('/')
+        };
+        let is_root = if has_directory_modes { relative_key.is_empty() } else { name.is_empty() };
+        if is_root || self.selector.skips_key(relative_key) {
             return Ok(None);
         }
-        if is_inner_owners_table(below) {
-            self.skipped.record(below, "it holds the owners of a copy: sync that prefix with --keep-owners");
+        if is_inner_owners_table(relative_key) {
+            self.skipped.record(relative_key, "it holds the owners of a copy: sync that prefix with --keep-owners");
         }
-        if is_hidden(below) {
+        if is_hidden(relative_key) {
             return Ok(None);
         }
 
@@ -199,17 +204,21 @@ impl Objects {
             Ok(path) => path,
             // An invalid key that the filter does not select is not reported. A directory marker can get this far,
             // because directories pass the earlier filter even if `include` selects nothing in them.
-            Err(_) if !self.selector.selects_key(below) => return Ok(None),
+            Err(_) if !self.selector.selects_key(relative_key) => return Ok(None),
             Err(why) => {
-                self.skipped.record(below, why);
+                self.skipped.record(relative_key, why);
                 return Ok(None);
             }
         };
 
         // A directory marker becomes a directory entry.
-        if object.is_directory || below.ends_with('/') {
-            if below.ends_with('/') && object.size > 0 && !self.has_raw_keys() && self.selector.selects_key(below) {
-                self.skipped.record(below, "its key ends in `/` but it holds data");
+        if object.is_directory || relative_key.ends_with('/') {
+            if relative_key.ends_with('/')
+                && object.size > 0
+                && !self.has_raw_keys()
+                && self.selector.selects_key(relative_key)
+            {
+                self.skipped.record(relative_key, "its key ends in `/` but it holds data");
             }
             let mode = if wanted == Wanted::Only(Detail::Full) { self.directory_mode(&path).await? } else { None };
             // On S3 and OSS, all markers are empty and so have the same ETag. The time tells their versions apart.
@@ -233,8 +242,8 @@ impl Objects {
         if object.has_retrieval_fee {
             self.charged_bytes.fetch_add(object.size, Ordering::Relaxed);
         }
-        let archive = if object.archive.is_some() { self.service.archive_of(&object).await? } else { None };
-        if let Some(class) = &archive {
+        let archive_class = if object.archive.is_some() { self.service.archive_of(&object).await? } else { None };
+        if let Some(class) = &archive_class {
             self.skipped.record_archived(&path, class);
         }
 
@@ -242,13 +251,13 @@ impl Objects {
         if (wanted == Wanted::Only(Detail::Full) && !self.has_listed_metadata) || object.version.is_empty() {
             match self.stat(&path).await {
                 // The target of an archived link cannot be read, so fall back to what the listing shows.
-                Err(TransferError::Refused { .. }) if archive.is_some() => {}
-                found => return if_present(found),
+                Err(TransferError::Refused { .. }) if archive_class.is_some() => {}
+                stat_result => return if_present(stat_result),
             }
         }
 
         // Otherwise build the entry from the listing: from its user metadata if it has them, or else with defaults.
-        if wanted == Wanted::WhateverIsListed && object.is_described && object.is_file() && archive.is_none() {
+        if wanted == Wanted::WhateverIsListed && object.is_described && object.is_file() && archive_class.is_none() {
             let tag = object.tag().revision(object.modified_ns);
             return Ok(Some(Found { path, entry: Entry::File(object.file()), tag }));
         }
@@ -268,13 +277,13 @@ impl Objects {
     pub(super) async fn remove_tree(&self) -> Result<(), TransferError> {
         let mut cursor = Some(String::new());
         let mut directories = Vec::new();
-        let mut undeletable = None;
+        let mut undeletable_key = None;
         let delete = |key: String| async move { self.service.delete(&key).await };
         while let Some(page) = self.next_page(&mut cursor, self.dialect.page).await? {
             let mut files = Vec::new();
             for Object { key, is_directory, .. } in page {
                 if !self.can_delete(&key).await? {
-                    undeletable.get_or_insert(key);
+                    undeletable_key.get_or_insert(key);
                 } else if is_directory || key.ends_with('/') {
                     directories.push(key)
                 } else {
@@ -285,6 +294,6 @@ impl Objects {
         }
         deepest_first(directories, delete).await?;
         self.service.remove_unlisted_directories().await?;
-        undeletable.map_or(Ok(()), |key| Err(self.client.bad_entry(&key, DOT_SEGMENT)))
+        undeletable_key.map_or(Ok(()), |key| Err(self.client.bad_entry(&key, DOT_SEGMENT)))
     }
 }

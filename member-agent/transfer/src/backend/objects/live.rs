@@ -80,8 +80,8 @@ impl Objects {
     /// [`TransferError::NotFound`] if the directory does not exist.
     pub async fn children(&self, directory: &RelativePath) -> Result<Vec<Found>, TransferError> {
         let prefix = self.marker(directory);
-        let mut found = Vec::new();
-        let mut to_stat = Vec::new();
+        let mut entries = Vec::new();
+        let mut possible_links = Vec::new();
         let objects = self.first_keys(&prefix, "/", usize::MAX).await?;
         if objects.is_empty() && !directory.is_root() {
             return Err(self.client.not_found("list", directory.as_str()));
@@ -94,11 +94,11 @@ impl Objects {
                 _ => continue,
             };
             if object.is_directory {
-                found.push(Found { path, entry: Entry::DIRECTORY, tag: Tag(String::new()) });
+                entries.push(Found { path, entry: Entry::DIRECTORY, tag: Tag(String::new()) });
             } else if object.size <= LINK_LIMIT {
-                to_stat.push(path);
+                possible_links.push(path);
             } else {
-                found.push(Found {
+                entries.push(Found {
                     path,
                     entry: Entry::File(File { mtime_ns: 0, ..object.file() }),
                     tag: object.tag(),
@@ -108,36 +108,37 @@ impl Objects {
         // Only an object's metadata shows whether it is a link, so look up the small objects concurrently.
         let stat = |path: RelativePath| async move {
             match self.stat(&path).await {
-                Ok(found) => Ok(Some(found)),
+                Ok(entry) => Ok(Some(entry)),
                 // The object was removed after it was listed, or is a link that a dataset cannot hold.
                 Err(TransferError::NotFound { .. } | TransferError::BadEntry { .. }) => Ok(None),
                 Err(error) => Err(error),
             }
         };
-        let stats: Vec<Option<Found>> =
-            stream::iter(to_stat).map(stat).buffer_unordered(CONCURRENCY).try_collect().await?;
-        found.extend(stats.into_iter().flatten());
-        Ok(found)
+        let small_entries: Vec<Option<Found>> =
+            stream::iter(possible_links).map(stat).buffer_unordered(CONCURRENCY).try_collect().await?;
+        entries.extend(small_entries.into_iter().flatten());
+        Ok(entries)
     }
 
-    /// All objects below a directory. `None` if there are more than `most`, or if one of their keys is not a valid
-    /// path.
+    /// All objects below a directory. `None` if there are more than `max_objects`, or if one of their keys is not a
+    /// valid path.
     pub async fn descendants(
         &self,
         directory: &RelativePath,
-        most: usize,
+        max_objects: usize,
     ) -> Result<Option<Vec<Descendant>>, TransferError> {
         let prefix = self.marker(directory);
         // Ask for two more: one for the directory's own marker, and one to notice that there are too many.
-        let mut objects = self.first_keys(&prefix, "", most + 2).await?;
+        let mut objects = self.first_keys(&prefix, "", max_objects + 2).await?;
         objects.retain(|object| object.key != prefix);
         let descendant = |object: &Object| {
-            let inside = object.key.strip_prefix(&prefix)?;
-            let marked = inside.strip_suffix('/').filter(|_| object.size == 0);
-            let path = directory.join_path(&RelativePath::parse(marked.unwrap_or(inside)).ok()?).ok()?;
-            Some(Descendant { path, is_marker: marked.is_some(), size: object.size, tag: object.tag() })
+            let relative_key = object.key.strip_prefix(&prefix)?;
+            let marked_directory = relative_key.strip_suffix('/').filter(|_| object.size == 0);
+            let path =
+                directory.join_path(&RelativePath::parse(marked_directory.unwrap_or(relative_key)).ok()?).ok()?;
+            Some(Descendant { path, is_marker: marked_directory.is_some(), size: object.size, tag: object.tag() })
         };
-        Ok(if objects.len() > most { None } else { objects.iter().map(descendant).collect() })
+        Ok(if objects.len() > max_objects { None } else { objects.iter().map(descendant).collect() })
     }
 
     /// Lists one page of the entries directly below the root, with [`Detail::Tags`], and returns the token of the next

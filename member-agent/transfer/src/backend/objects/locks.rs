@@ -163,21 +163,24 @@ impl Objects {
             let fields = format!("<Mode>{mode}</Mode><RetainUntilDate>{until}</RetainUntilDate>");
             ("retention", format!("<Retention{S3_NAMESPACE}>{fields}</Retention>"))
         });
-        let hold = ("legal-hold", format!("<LegalHold{S3_NAMESPACE}><Status>ON</Status></LegalHold>"));
+        let legal_hold = ("legal-hold", format!("<LegalHold{S3_NAMESPACE}><Status>ON</Status></LegalHold>"));
         let key = self.key(path);
-        let changes_mode = locks.retention.as_ref().zip(version.locks.retention.as_ref());
-        let changes_mode = changes_mode.is_some_and(|(new, old)| new.mode == COMPLIANCE && old.mode != COMPLIANCE);
-        for (query, document) in retention.into_iter().chain(locks.has_legal_hold.then_some(hold)) {
+        let new_and_old_retention = locks.retention.as_ref().zip(version.locks.retention.as_ref());
+        let raises_to_compliance =
+            new_and_old_retention.is_some_and(|(new, old)| new.mode == COMPLIANCE && old.mode != COMPLIANCE);
+        for (query, document) in retention.into_iter().chain(locks.has_legal_hold.then_some(legal_hold)) {
             let request = self.client.request("lock", Method::PUT, &key).flag(query).query("versionId", &version.id);
             let request = request.header("content-type", "application/xml").document(document);
             match request.send().await {
                 // Some stores treat even a change from governance to compliance mode as bypassing the retention. The
                 // bypass header needs one more permission, so it is sent only after a refusal. It cannot weaken the
                 // lock, since the new date is never earlier.
-                Err(error) if query == "retention" && changes_mode && error.backend_refusing_file().is_some() => {
+                Err(error)
+                    if query == "retention" && raises_to_compliance && error.backend_refusing_file().is_some() =>
+                {
                     request.header("x-amz-bypass-governance-retention", "true").send().await?
                 }
-                sent => sent?,
+                result => result?,
             };
         }
         Ok(())

@@ -42,12 +42,12 @@ pub(super) async fn begin(
             .crc_header("x-amz-checksum-type", "FULL_OBJECT");
     }
     let creation = request.create(attributes).await?;
-    let upload = unescaped(&creation.reply.text(), "UploadId").filter(|id| !id.is_empty());
-    let upload = upload.ok_or_else(|| client.server_error("write", key, 200, "with no upload id"))?;
+    let upload_id = unescaped(&creation.reply.text(), "UploadId").filter(|id| !id.is_empty());
+    let upload_id = upload_id.ok_or_else(|| client.server_error("write", key, 200, "with no upload id"))?;
     if creation.may_be_repeated {
-        abort_unrecorded(client, key, UNRECORDED_UPLOAD, Some(&upload)).await?;
+        abort_unrecorded(client, key, UNRECORDED_UPLOAD, Some(&upload_id)).await?;
     }
-    Ok(upload)
+    Ok(upload_id)
 }
 
 /// The first page of an upload's parts.
@@ -104,15 +104,16 @@ pub(super) async fn complete(
     parts: &[Receipt],
 ) -> Result<Reply, TransferError> {
     let mut request = client.request("complete", Method::POST, key).query("uploadId", upload).encrypted();
-    let whole = if client.dialect.negotiates_crc { combined(client.dialect.crc, parts) } else { None };
-    if let Some(whole) = whole {
-        request = request.header(CRC_HEADER, show_crc(whole)).header("x-amz-checksum-type", "FULL_OBJECT");
+    let object_crc = if client.dialect.negotiates_crc { combined(client.dialect.crc, parts) } else { None };
+    if let Some(object_crc) = object_crc {
+        request = request.header(CRC_HEADER, show_crc(object_crc)).header("x-amz-checksum-type", "FULL_OBJECT");
     }
     let namespace = client.dialect.uploads.namespace;
     let mut body = format!("<CompleteMultipartUpload{namespace}>");
     for (number, part) in (1u32..).zip(parts) {
-        let crc =
-            whole.and(part.sum).map(|(crc, _)| format!("<ChecksumCRC64NVME>{}</ChecksumCRC64NVME>", show_crc(crc)));
+        let crc = object_crc
+            .and(part.sum)
+            .map(|(crc, _)| format!("<ChecksumCRC64NVME>{}</ChecksumCRC64NVME>", show_crc(crc)));
         let etag = partial_escape(part.name.as_str());
         let crc = crc.unwrap_or_default();
         body += &format!("<Part><PartNumber>{number}</PartNumber><ETag>{etag}</ETag>{crc}</Part>");
@@ -157,9 +158,9 @@ async fn abort_unrecorded(
         let listing: Listing = quick_xml::de::from_str(&request.send().await?.text()).unwrap_or_default();
         let ids = listing.upload.iter().filter(|upload| upload.key == key).map(|upload| upload.upload_id.as_str());
         for id in ids.filter(|id| !id.is_empty() && Some(*id) != keep).collect::<Vec<_>>() {
-            if placeholder == UNRECORDED_COPY
-                || if_present(list_parts(client, key, id).await)?.is_some_and(|parts| !parts.text().contains("<Part>"))
-            {
+            let should_abort = placeholder == UNRECORDED_COPY
+                || if_present(list_parts(client, key, id).await)?.is_some_and(|parts| !parts.text().contains("<Part>"));
+            if should_abort {
                 abort_upload(client, key, id).await?;
             }
         }
@@ -170,6 +171,6 @@ async fn abort_unrecorded(
             tracing::warn!(key, error = &error as &dyn std::error::Error, "an unfinished upload may remain");
             Ok(())
         }
-        done => done,
+        result => result,
     }
 }

@@ -144,13 +144,13 @@ fn with_account(location: &Location, host: &str) -> Result<Location, TransferErr
     let (account, domain) = host.split_once('.').unwrap_or((host, ""));
     let domain = domain.strip_prefix("dfs.").or_else(|| domain.strip_prefix("blob.")).unwrap_or_default();
     let has_endpoint = location.option("endpoint").or(location.option("connection_string")).is_some();
-    let is_name = !account.is_empty() && account.bytes().all(|byte| byte.is_ascii_alphanumeric());
-    if !is_name || !(has_endpoint || AZURE_DOMAINS.contains(&domain)) {
+    let is_valid_account = !account.is_empty() && account.bytes().all(|byte| byte.is_ascii_alphanumeric());
+    if !is_valid_account || !(has_endpoint || AZURE_DOMAINS.contains(&domain)) {
         return Err(location.bad(
             "it must be `abfss://container@account.dfs.core.windows.net/path`; another server needs the option `endpoint`",
         ));
     }
-    if location.option("account_name").is_some_and(|given| given != account) {
+    if location.option("account_name").is_some_and(|account_option| account_option != account) {
         return Err(location.bad(format!("option `account_name` differs from the URI's account {account:?}")));
     }
     let mut location = location.clone();

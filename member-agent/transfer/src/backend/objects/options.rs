@@ -48,17 +48,24 @@ impl Options {
 
         // Collect the headers for every request: the API version, and who pays.
         let user_project = location.option("user_project").map(str::to_owned);
-        let always = [
+        let payer_headers = [
             ("x-amz-request-payer", location.flag("enable_request_payer")?.then(|| "requester".to_owned())),
             ("x-goog-user-project", user_project.clone()),
         ];
-        let version = dialect.api_version.map(|(name, value)| (name, Some(value.to_owned())));
-        let always =
-            version.into_iter().chain(always).filter_map(|(name, value)| Some((name.into(), value?))).collect();
+        let version_header = dialect.api_version.map(|(name, value)| (name, Some(value.to_owned())));
+        let common_headers = version_header
+            .into_iter()
+            .chain(payer_headers)
+            .filter_map(|(name, value)| Some((name.into(), value?)))
+            .collect();
 
         // Read the storage class. On S3, one special value means that objects keep the class of their source.
-        let mut options =
-            Self { always, user_project, storage_class: header_value("storage_class")?, ..Self::default() };
+        let mut options = Self {
+            always: common_headers,
+            user_project,
+            storage_class: header_value("storage_class")?,
+            ..Self::default()
+        };
         options.keeps_classes =
             options.storage_class.take_if(|class| class == CLASS_OF_SOURCE && std::ptr::eq(dialect, &S3)).is_some();
 
@@ -75,11 +82,11 @@ impl Options {
     }
 
     /// Checks the base64 key of the option `sse_customer_key`, and adds the headers that carry it in this dialect.
-    fn add_key(&mut self, text: &str, dialect: &Dialect, endpoint: &str) -> Result<(), &'static str> {
-        let key = BASE64_STANDARD.decode(text).ok().filter(|key| key.len() == 32);
+    fn add_key(&mut self, base64_key: &str, dialect: &Dialect, endpoint: &str) -> Result<(), &'static str> {
+        let key = BASE64_STANDARD.decode(base64_key).ok().filter(|key| key.len() == 32);
         let key =
             key.ok_or("option `sse_customer_key` must be 32 bytes in base64, as from `openssl rand -base64 32`")?;
-        let (stem, hash_name, hash) = match dialect.customer_key {
+        let (header_stem, hash_name, hash) = match dialect.customer_key {
             CustomerKey::WithSha256 => {
                 ("encryption", "key-sha256", BASE64_STANDARD.encode(<Sha256 as sha2::Digest>::digest(key)))
             }
@@ -94,9 +101,10 @@ impl Options {
                 ("server-side-encryption-customer", "key-md5", hash)
             }
         };
-        for (name, value) in [("algorithm", "AES256"), ("key", text), (hash_name, hash.as_str())] {
-            self.customer_key.push((format!("{}{stem}-{name}", dialect.vendor).into(), value.to_owned()));
-            self.source_key.push((format!("{}copy-source-{stem}-{name}", dialect.vendor).into(), value.to_owned()));
+        for (name, value) in [("algorithm", "AES256"), ("key", base64_key), (hash_name, hash.as_str())] {
+            self.customer_key.push((format!("{}{header_stem}-{name}", dialect.vendor).into(), value.to_owned()));
+            self.source_key
+                .push((format!("{}copy-source-{header_stem}-{name}", dialect.vendor).into(), value.to_owned()));
         }
         Ok(())
     }

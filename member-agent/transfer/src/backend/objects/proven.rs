@@ -60,8 +60,11 @@ impl Checksum {
     /// that is known. An ETag is preferred, because not every store computes a CRC for a copy.
     fn of(object: &Object, has_md5_etags: bool, part_size: Option<u64>) -> Option<Self> {
         let has_md5 = has_md5_etags && is_md5_tag(&object.tag()) && !object.has_opaque_etag;
+        let is_multipart = object.version.contains('-');
+        if has_md5 && !is_multipart {
+            return Some(Self::Md5);
+        }
         match part_size {
-            _ if has_md5 && !object.version.contains('-') => Some(Self::Md5),
             Some(size) if has_md5 => Some(Self::Md5OfParts(size)),
             _ => object.crc.map(Self::Crc),
         }
@@ -111,20 +114,22 @@ impl Objects {
 
     /// Returns the size of the parts in which an S3 object was uploaded, or `None` if that is unknown. It is the size
     /// of the first part, if that agrees with the number of parts in the ETag.
-    async fn part_size(&self, key: &str, listed: &Tag) -> Result<Option<u64>, TransferError> {
+    async fn part_size(&self, key: &str, listed_tag: &Tag) -> Result<Option<u64>, TransferError> {
         if !self.dialect.has_md5_etags() {
             return Ok(None);
         }
-        let Some((version, size)) = listed.version_and_size() else {
+        let Some((version, size)) = listed_tag.version_and_size() else {
             return Ok(None);
         };
-        let Some(count) = version.split_once('-').and_then(|(_, count)| count.parse::<u64>().ok()) else {
+        let Some(part_count) = version.split_once('-').and_then(|(_, part_count)| part_count.parse::<u64>().ok())
+        else {
             return Ok(None);
         };
         let request = self.client.request("stat", Method::HEAD, key).encrypted().query("partNumber", "1");
-        let first = if_possible(request.send().await)?;
-        let length = first.and_then(|reply| reply.header("content-length")?.parse::<u64>().ok());
-        Ok(length.filter(|length| *length > 0 && size.div_ceil(*length) == count))
+        let first_part_reply = if_possible(request.send().await)?;
+        let first_part_size = first_part_reply.and_then(|reply| reply.header("content-length")?.parse::<u64>().ok());
+        Ok(first_part_size
+            .filter(|first_part_size| *first_part_size > 0 && size.div_ceil(*first_part_size) == part_count))
     }
 
     /// Copies an object of `from` to `to` server-side, with the mode and time of `file`. Returns the copy's tag if its
@@ -136,12 +141,12 @@ impl Objects {
         file: &File,
     ) -> Result<Option<Tag>, TransferError> {
         let key = &self.new_key(to)?;
-        let stored = &self.client.stored(file, &source.attributes);
+        let target_attributes = &self.client.stored(file, &source.attributes);
         let copying = Copying { client: &self.client, from: &from.client, source: &source.object, key };
-        let is_small = self.dialect.s3_api.as_ref().is_some_and(|api| source.object.size <= api.max_copy_bytes);
+        let fits_one_request = self.dialect.s3_api.as_ref().is_some_and(|api| source.object.size <= api.max_copy_bytes);
 
         // `Ok(None)` means that no copy has been made yet, so that the next method is tried.
-        let mut copied = Ok(None);
+        let mut copy_result = Ok(None);
         // The ETag of a multipart upload depends on the size of the parts, so first try a copy in the source's parts.
         if let Checksum::Md5OfParts(size) = source.checksum {
             // Skip this attempt only if CRCs have worked before, because not every store computes one for a copy.
@@ -150,39 +155,39 @@ impl Objects {
                 if self.failed_part_copies.load(Ordering::Relaxed) >= MAX_FAILURES {
                     return Ok(None);
                 }
-                copied = Box::pin(copying.in_same_parts(stored, size)).await;
-                if matches!(copied, Ok(None)) {
+                copy_result = Box::pin(copying.in_same_parts(target_attributes, size)).await;
+                if matches!(copy_result, Ok(None)) {
                     self.failed_part_copies.fetch_add(1, Ordering::Relaxed);
-                } else if copied.is_ok() {
+                } else if copy_result.is_ok() {
                     self.failed_part_copies.store(0, Ordering::Relaxed);
                 }
             }
-            if matches!(copied, Ok(None)) && !has_crc {
+            if matches!(copy_result, Ok(None)) && !has_crc {
                 return Ok(None);
             }
         }
 
         // If there is no copy yet, make one in a single request, or in parts of any size if the object is large.
-        let is_second_choice = matches!((source.checksum, &copied), (Checksum::Md5OfParts(_), Ok(None)));
-        let copied = match copied {
-            Ok(None) if is_small => Box::pin(copying.at_once(stored)).await.map(Some),
-            Ok(None) => self.service.copy(&from.client, &source.object, key, stored).await,
+        let falls_back_to_crc = matches!((source.checksum, &copy_result), (Checksum::Md5OfParts(_), Ok(None)));
+        let copy_result = match copy_result {
+            Ok(None) if fits_one_request => Box::pin(copying.at_once(target_attributes)).await.map(Some),
+            Ok(None) => self.service.copy(&from.client, &source.object, key, target_attributes).await,
             in_parts => in_parts,
         };
-        let mut copy = match copied {
+        let mut copy = match copy_result {
             Err(error) if error.lost_part() => None,
-            copied => if_possible(copied)?.flatten(),
+            copy_result => if_possible(copy_result)?.flatten(),
         };
         // Some stores' responses lack the copy's version or checksum, so the copy is then looked up.
         if copy.as_ref().is_some_and(|copy| copy.version.is_empty() || !source.is_proven_by(copy)) {
             copy = if_possible(self.service.stat_with_crc(key).await)?
-                .filter(|found| found.size == source.object.size)
+                .filter(|stored_copy| stored_copy.size == source.object.size)
                 .map(|Object { version, crc, .. }| Created { version, crc })
-                .filter(|found| source.is_proven_by(found));
+                .filter(|stored_copy| source.is_proven_by(stored_copy));
         }
         // This copy was made to be verified by its CRC. If that has worked, later objects use the CRC immediately,
         // without first trying a copy in the source's part size.
-        if is_second_choice {
+        if falls_back_to_crc {
             self.prefers_crc.store(copy.is_some(), Ordering::Relaxed);
         }
 
@@ -223,28 +228,28 @@ impl Objects {
         let Some(Provable { object, checksum, .. }) = self.provable(path, listed).await? else { return Ok(None) };
         let part_size = if let Checksum::Md5OfParts(size) = checksum { size } else { object.size.max(1) };
         let mut crc = self.dialect.crc.map(|crc| Box::new(CrcDigest::new(crc)));
-        let mut sums = Vec::new();
+        let mut part_md5s = Vec::new();
         // Hash each uploaded part separately, as the ETag does. An empty object counts as one part.
         for start in (0..object.size.max(1)).step_by(part_size as usize) {
             let end = object.size.min(start + part_size);
             let mut md5 = Md5::new();
             for offset in (start..end).step_by(STEP as usize) {
                 let data = self.read(path, Some(listed), offset, STEP.min(end - offset)).await?;
-                let add = move || {
+                let hash_data = move || {
                     match (checksum, &mut crc) {
                         (Checksum::Crc(_), Some(crc)) => crc.update(&data),
                         _ => md5.update(&data),
                     }
                     Ok((crc, md5))
                 };
-                (crc, md5) = blocking(add).await?;
+                (crc, md5) = blocking(hash_data).await?;
             }
-            sums.push(md5.finalize());
+            part_md5s.push(md5.finalize());
         }
         Ok(Some(match checksum {
             Checksum::Crc(expected) => crc.is_some_and(|crc| crc.finalize() == expected),
-            Checksum::Md5 => hex::encode(sums[0]) == object.version,
-            Checksum::Md5OfParts(_) => etag_of_parts(&sums) == object.version,
+            Checksum::Md5 => hex::encode(part_md5s[0]) == object.version,
+            Checksum::Md5OfParts(_) => etag_of_parts(&part_md5s) == object.version,
         }))
     }
 }

@@ -158,8 +158,8 @@ impl Objects {
     async fn probe_shape(&self, shape: Shape) -> Result<Support, TransferError> {
         let prefix = &self.client.prefix;
         let name = format!("{PROBE}{:016x}", shape as u64 + 1);
-        let what = shape.description();
-        let keys: Vec<_> =
+        let shape_description = shape.description();
+        let probe_keys: Vec<_> =
             shape.probes().iter().map(|probe| format!("{prefix}{}", probe.replace('@', &name))).collect();
         // The delete is tried first, so that credentials which cannot delete leave nothing behind.
         match self.service.delete(&format!("{prefix}{name}")).await {
@@ -170,7 +170,7 @@ impl Objects {
             }
             Err(TransferError::Denied { .. } | TransferError::Refused { .. }) => {
                 return Ok(Support::Refused(format!(
-                    "the test whether the target keeps {what} needs the right to delete"
+                    "the test whether the target keeps {shape_description} needs the right to delete"
                 )));
             }
             deleted => deleted?,
@@ -180,28 +180,29 @@ impl Objects {
         let data = if shape == Shape::Marker { Bytes::new() } else { Bytes::from_static(b"1") };
         let size = data.len() as u64;
         let payload = Payload::of(data, None);
-        for key in &keys {
+        for key in &probe_keys {
             unless_refused(self.service.put(key, &Attributes::default(), &payload).await)?;
         }
-        let start = if shape == Shape::LeadingSlash { format!("/{name}") } else { format!("{prefix}{name}") };
-        let listed = unless_refused(self.objects_beginning_with(&start).await)?.unwrap_or_default();
+        let key_prefix = if shape == Shape::LeadingSlash { format!("/{name}") } else { format!("{prefix}{name}") };
+        let listed_objects = unless_refused(self.objects_beginning_with(&key_prefix).await)?.unwrap_or_default();
         // Delete the unexpected keys too, because a store may have changed the probes' keys or made directories for
         // them.
-        let others = listed.iter().rev().map(|object| &object.key).filter(|key| !keys.contains(key));
-        let written: Vec<&String> = keys.iter().rev().chain(others).collect();
-        for key in written {
+        let unexpected_keys =
+            listed_objects.iter().rev().map(|object| &object.key).filter(|key| !probe_keys.contains(key));
+        let keys_to_delete: Vec<&String> = probe_keys.iter().rev().chain(unexpected_keys).collect();
+        for key in keys_to_delete {
             unless_refused(self.service.delete(key).await)?;
         }
 
         let is_listed = |key: &String| {
-            listed.iter().any(|object| object.key == *key && object.size == size && !object.is_directory)
+            listed_objects.iter().any(|object| object.key == *key && object.size == size && !object.is_directory)
         };
-        Ok(if keys.iter().all(is_listed) {
+        Ok(if probe_keys.iter().all(is_listed) {
             Support::Kept
-        } else if shape == Shape::Marker && listed.iter().any(|object| object.is_directory) {
+        } else if shape == Shape::Marker && listed_objects.iter().any(|object| object.is_directory) {
             Support::AsDirectory
         } else {
-            Support::Refused(format!("the target's store does not keep {what}"))
+            Support::Refused(format!("the target's store does not keep {shape_description}"))
         })
     }
 

@@ -40,25 +40,28 @@ impl Route {
     /// host for a region.
     pub(super) fn corrected(&self, bucket: &str, reply: &Reply) -> Option<Self> {
         let text = reply.text();
-        let region = self.account.region.as_deref()?;
+        let current_region = self.account.region.as_deref()?;
         let mut account = self.account.clone();
         if !self.is_virtual && element(&text, "Code").is_some_and(|code| PATH_STYLE.contains(&code)) {
-            return Self::new(account, Addressing::ByS3Options, bucket, true).filter(|route| route.is_virtual);
+            let is_virtual = true;
+            return Self::new(account, Addressing::ByS3Options, bucket, is_virtual).filter(|route| route.is_virtual);
         }
         // Cloudflare R2 rejects a region without naming the right one. Behind a proxy or another host name, only this
         // error code shows that the store is R2.
-        let of_r2 = || (element(&text, "Code") == Some(INVALID_REGION)).then_some(s3_endpoints::R2_REGION);
-        let named = reply.header("x-amz-bucket-region").or_else(|| element(&text, "Region")).or_else(of_r2)?;
+        let r2_region = || (element(&text, "Code") == Some(INVALID_REGION)).then_some(s3_endpoints::R2_REGION);
+        let requested_region =
+            reply.header("x-amz-bucket-region").or_else(|| element(&text, "Region")).or_else(r2_region)?;
         // The region may become part of a host name, so it is checked.
-        let is_label = (1..64).contains(&named.len()) && named.chars().all(|c| c.is_ascii_alphanumeric() || c == '-');
-        if !is_label || named == region || !matches!(reply.status.as_u16(), 301 | 307 | 400) {
+        let is_dns_label = (1..64).contains(&requested_region.len())
+            && requested_region.chars().all(|c| c.is_ascii_alphanumeric() || c == '-');
+        if !is_dns_label || requested_region == current_region || !matches!(reply.status.as_u16(), 301 | 307 | 400) {
             return None;
         }
-        if let Some(variant) = s3_endpoints::Variant::of_s3(&account.endpoint, region) {
-            account.endpoint = s3_endpoints::of_aws("s3", named, variant);
+        if let Some(variant) = s3_endpoints::Variant::of_s3(&account.endpoint, current_region) {
+            account.endpoint = s3_endpoints::of_aws("s3", requested_region, variant);
         }
-        account.signer = account.signer.in_s3_region(named);
-        account.region = Some(named.to_owned());
+        account.signer = account.signer.in_s3_region(requested_region);
+        account.region = Some(requested_region.to_owned());
         Self::new(account, Addressing::ByS3Options, bucket, self.is_virtual)
     }
 }

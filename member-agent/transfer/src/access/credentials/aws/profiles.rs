@@ -34,24 +34,27 @@ pub(super) struct Profiles {
 }
 
 impl Profiles {
-    /// Reads AWS's config and credentials files, and chooses the profile. A profile that is `named`, or that a variable
-    /// names, must exist.
-    pub(super) fn load(host: &Host, named: Option<String>) -> Result<Self, Failure> {
-        let config = host.var("AWS_CONFIG_FILE").unwrap_or_else(|| "~/.aws/config".to_owned());
-        let keys = host.var("AWS_SHARED_CREDENTIALS_FILE").unwrap_or_else(|| "~/.aws/credentials".to_owned());
-        let read = |path: &str| ini::parse(path, &host.read_if_present(path)?.unwrap_or_default());
-        let mut sections = read(&config)?;
+    /// Reads AWS's config and credentials files, and chooses the profile. A profile that is requested, or that a
+    /// variable names, must exist.
+    pub(super) fn load(host: &Host, requested_profile: Option<String>) -> Result<Self, Failure> {
+        let config_path = host.var("AWS_CONFIG_FILE").unwrap_or_else(|| "~/.aws/config".to_owned());
+        let credentials_path =
+            host.var("AWS_SHARED_CREDENTIALS_FILE").unwrap_or_else(|| "~/.aws/credentials".to_owned());
+        let read_sections = |path: &str| ini::parse(path, &host.read_if_present(path)?.unwrap_or_default());
+        let mut sections = read_sections(&config_path)?;
         if let Some(default) = sections.remove("default") {
             sections.entry("profile default".to_owned()).or_insert(default);
         }
-        for (name, section) in read(&keys)? {
+        for (name, section) in read_sections(&credentials_path)? {
             sections.entry(format!("profile {name}")).or_default().extend(section);
         }
-        match named.or_else(|| host.any_var(&["AWS_PROFILE", "AWS_DEFAULT_PROFILE"])) {
-            Some(name) if !sections.contains_key(&format!("profile {name}")) => {
-                Err(Failure::refused(format!("AWS profile {name:?} is in neither {config} nor {keys}")))
+        match requested_profile.or_else(|| host.any_var(&["AWS_PROFILE", "AWS_DEFAULT_PROFILE"])) {
+            Some(name) if !sections.contains_key(&format!("profile {name}")) => Err(Failure::refused(format!(
+                "AWS profile {name:?} is in neither {config_path} nor {credentials_path}"
+            ))),
+            requested_profile => {
+                Ok(Self { chosen: requested_profile.unwrap_or_else(|| "default".to_owned()), sections })
             }
-            named => Ok(Self { chosen: named.unwrap_or_else(|| "default".to_owned()), sections }),
         }
     }
 
@@ -92,13 +95,13 @@ impl Profiles {
         {
             return Ok(None);
         }
-        let own = format!("AWS_ENDPOINT_URL_{}", service.to_ascii_uppercase());
-        if let Some(url) = url_var(host, &[&own, "AWS_ENDPOINT_URL"], "https")? {
+        let service_variable = format!("AWS_ENDPOINT_URL_{}", service.to_ascii_uppercase());
+        if let Some(url) = url_var(host, &[&service_variable, "AWS_ENDPOINT_URL"], "https")? {
             return Ok(Some(url));
         }
-        let nested = format!("{service}.endpoint_url");
-        let url = self.get("services").and_then(|services| self.setting("services", &services, &nested));
-        let url = url.or_else(|| self.get(&nested)).or_else(|| self.get("endpoint_url"));
+        let service_setting = format!("{service}.endpoint_url");
+        let url = self.get("services").and_then(|services| self.setting("services", &services, &service_setting));
+        let url = url.or_else(|| self.get(&service_setting)).or_else(|| self.get("endpoint_url"));
         url.map(|url| server_url("the profile's `endpoint_url`", &url, "https")).transpose()
     }
 
@@ -126,16 +129,18 @@ impl Profiles {
         })
     }
 
-    /// The source of credentials of a profile. `through` lists the profiles whose `source_profile` led to this one.
-    fn source(&self, host: &Host, name: &str, sts: &Sts, through: &[&str]) -> Result<Source, Failure> {
+    /// The source of credentials of a profile. `visited` lists the profiles whose `source_profile` led to this one.
+    fn source(&self, host: &Host, name: &str, sts: &Sts, visited: &[&str]) -> Result<Source, Failure> {
         let get = |setting: &str| self.setting("profile", name, setting);
         let keys = Keys::find(KEYS, get).map_err(Failure::refused)?;
         // If a source profile has both keys and a role, its keys are used. That lets a profile be its own source.
-        let role = if through.is_empty() || keys.is_none() { get("role_arn") } else { None };
+        let role = if visited.is_empty() || keys.is_none() { get("role_arn") } else { None };
         // Without a role, the profile supplies credentials directly.
         let Some(arn) = role else {
+            if get("sso_account_id").is_some() {
+                return self.single_sign_on(host, name).map(Source::Renewed);
+            }
             return match (keys, get("credential_process")) {
-                _ if get("sso_account_id").is_some() => self.single_sign_on(host, name).map(Source::Renewed),
                 (Some(keys), _) => Ok(Source::Fixed(Secret::Keys(keys))),
                 (None, _) if get("login_session").is_some() => Ok(Source::Renewed(providers::console_login(name))),
                 (None, Some(command)) => Ok(Source::Renewed(providers::process(command))),
@@ -144,7 +149,7 @@ impl Profiles {
                 ))),
             };
         };
-        if through.contains(&name) {
+        if visited.contains(&name) {
             return Err(Failure::refused(format!("`source_profile` leads in a circle back to {name:?}")));
         }
         if get("mfa_serial").is_some() {
@@ -154,7 +159,9 @@ impl Profiles {
         // Find the credentials with which the role is assumed.
         let base = match (get("web_identity_token_file"), get("source_profile"), get("credential_source")) {
             (Some(file), None, None) => return Ok(Source::Renewed(providers::web_identity(file, role, sts.clone()))),
-            (None, Some(next), None) => self.source(host, &next, sts, &[through, &[name]].concat())?,
+            (None, Some(source_profile), None) => {
+                self.source(host, &source_profile, sts, &[visited, &[name]].concat())?
+            }
             (None, None, Some(kind)) => self.credential_source(host, &kind)?,
             _ => {
                 return Err(Failure::refused(
@@ -187,29 +194,39 @@ impl Profiles {
     /// cached.
     fn single_sign_on(&self, host: &Host, name: &str) -> Result<Provider, Failure> {
         let session = self.setting("profile", name, "sso_session");
-        let need = |setting: &str| {
-            let shared = session.as_ref().and_then(|session| self.setting("sso-session", session, setting));
-            let value = shared.or_else(|| self.setting("profile", name, setting));
+        let required_setting = |setting: &str| {
+            let session_value = session.as_ref().and_then(|session| self.setting("sso-session", session, setting));
+            let value = session_value.or_else(|| self.setting("profile", name, setting));
             value.ok_or_else(|| Failure::refused(format!("{name:?} has no `{setting}`")))
         };
-        let region = need("sso_region")?;
+        let region = required_setting("sso_region")?;
         // IAM Identity Center has no FIPS endpoints besides its ordinary ones in GovCloud.
         let variant = endpoints::Variant { is_fips: false, ..self.variant(host, "sso") };
-        let portal = self.endpoint(host, "sso")?.unwrap_or_else(|| endpoints::of_aws("portal.sso", &region, variant));
+        let portal_url =
+            self.endpoint(host, "sso")?.unwrap_or_else(|| endpoints::of_aws("portal.sso", &region, variant));
         // The provider uses the start URL only to find the token's file. With an SSO session, that file is named after
         // the session instead.
-        let token_key = session.clone().map_or_else(|| need("sso_start_url"), Ok)?;
-        let oidc = self.endpoint(host, "sso_oidc")?.unwrap_or_else(|| endpoints::of_aws("oidc", &region, variant));
-        let input = [need("sso_account_id")?, need("sso_role_name")?, region, token_key, portal, oidc];
+        let token_key = session.clone().map_or_else(|| required_setting("sso_start_url"), Ok)?;
+        let oidc_url = self.endpoint(host, "sso_oidc")?.unwrap_or_else(|| endpoints::of_aws("oidc", &region, variant));
+        let input = [
+            required_setting("sso_account_id")?,
+            required_setting("sso_role_name")?,
+            region,
+            token_key,
+            portal_url,
+            oidc_url,
+        ];
         Ok(Provider::new(
             "the session of `aws sso login`",
             input,
-            |host, [account, role, region, token_key, portal, oidc]| async move {
-                Box::pin(sso::refresh(&host, &token_key, &oidc)).await?;
+            |host, [account, role, region, token_key, portal_url, oidc_url]| async move {
+                Box::pin(sso::refresh(&host, &token_key, &oidc_url)).await?;
                 let provider =
                     SSOCredentialProvider::new().with_account_id(account).with_role_name(role).with_region(region);
-                host.ask(provider.with_start_url(token_key).with_endpoint(format!("{portal}/federation/credentials")))
-                    .await
+                host.ask(
+                    provider.with_start_url(token_key).with_endpoint(format!("{portal_url}/federation/credentials")),
+                )
+                .await
             },
         ))
     }

@@ -134,17 +134,17 @@ fn program(name: String, command: String) -> Provider {
         let words = shell_words::split(&command).map_err(|_| Failure::refused("a quote is not closed"))?;
         let words: Vec<_> = words.iter().map(String::as_str).collect();
         let (program, arguments) = words.split_first().ok_or_else(|| Failure::refused("it names no program"))?;
-        let issued = serde_json::from_slice::<Issued>(&host.run(program, arguments).await?).ok();
-        let issued = issued.filter(|issued| issued.version == Some(1));
-        issued.and_then(Issued::into_credential).ok_or_else(|| Failure::refused(WRONG))
+        let issued_keys = serde_json::from_slice::<Issued>(&host.run(program, arguments).await?).ok();
+        let issued_keys = issued_keys.filter(|issued_keys| issued_keys.version == Some(1));
+        issued_keys.and_then(Issued::into_credential).ok_or_else(|| Failure::refused(WRONG))
     })
 }
 
 /// Returns the provider for the task role of ECS or the pod identity of EKS, or `None` if their variables are not set.
 pub(super) fn container(host: &Host) -> Result<Option<Provider>, Failure> {
-    let relative = host.var("AWS_CONTAINER_CREDENTIALS_RELATIVE_URI");
-    let relative = relative.map(|path| format!("{TASK_METADATA}/{}", path.trim_start_matches('/')));
-    let Some(url) = relative.or_else(|| host.var("AWS_CONTAINER_CREDENTIALS_FULL_URI")) else { return Ok(None) };
+    let relative_uri = host.var("AWS_CONTAINER_CREDENTIALS_RELATIVE_URI");
+    let task_url = relative_uri.map(|path| format!("{TASK_METADATA}/{}", path.trim_start_matches('/')));
+    let Some(url) = task_url.or_else(|| host.var("AWS_CONTAINER_CREDENTIALS_FULL_URI")) else { return Ok(None) };
     if !Url::parse(&url).is_ok_and(|url| url.scheme() == "https" || is_metadata(&url) || is_loopback(&url)) {
         return Err(Failure::refused(
             "AWS_CONTAINER_CREDENTIALS_FULL_URI must be HTTPS, or a loopback or link-local address",

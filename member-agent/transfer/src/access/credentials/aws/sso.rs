@@ -52,10 +52,10 @@ async fn renewed(host: &Host, mut token: Value, oidc: &str) -> Result<Value, Fai
     }
     let request = http::Request::post(format!("{oidc}/token")).header("content-type", "application/json");
     let answer = host.json(request, body.to_string()).await?;
-    let life = answer["expiresIn"].as_u64().map(Duration::from_secs);
-    let end = life.and_then(|life| Timestamp::now().checked_add(life).ok());
-    let end = end.ok_or_else(|| Failure::malformed("`expiresIn`"))?;
-    token["expiresAt"] = format!("{end:.0}").into();
+    let lifetime = answer["expiresIn"].as_u64().map(Duration::from_secs);
+    let expiry = lifetime.and_then(|lifetime| Timestamp::now().checked_add(lifetime).ok());
+    let expiry = expiry.ok_or_else(|| Failure::malformed("`expiresIn`"))?;
+    token["expiresAt"] = format!("{expiry:.0}").into();
     token["accessToken"] = answer["accessToken"].as_str().ok_or_else(|| Failure::malformed("`accessToken`"))?.into();
     if let Some(replacement) = answer["refreshToken"].as_str() {
         token["refreshToken"] = replacement.into();

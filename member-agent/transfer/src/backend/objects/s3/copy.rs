@@ -60,27 +60,27 @@ impl Copying<'_> {
     /// keeps those of the source.
     pub async fn run(&self, attributes: Option<&Attributes>) -> Result<Created, TransferError> {
         let Self { client, from, source, .. } = *self;
-        let most = client.dialect.s3_api().max_copy_bytes;
+        let max_single_copy_bytes = client.dialect.s3_api().max_copy_bytes;
         // S3-compatible stores differ in what their response says about a copy, so the caller must look the copy up.
-        let outcome = |reply: Reply| {
+        let to_created = |reply: Reply| {
             if client.dialect.has_partial_results { Created::default() } else { created(client, &reply) }
         };
-        if source.size <= most {
+        if source.size <= max_single_copy_bytes {
             match self.whole(attributes).await {
                 Err(TransferError::Server { code, .. }) if code == "EntityTooLarge" => {}
-                copied => return copied.map(outcome),
+                copy_result => return copy_result.map(to_created),
             }
         }
         let attributes = match attributes {
-            Some(given) => given.clone(),
+            Some(attributes) => attributes.clone(),
             None => client.stored(&source.file(), &from.attributes_of(source).await?),
         };
         let with_crc = client.dialect.negotiates_crc && source.crc.is_some();
         match Box::pin(self.in_parts(&attributes, with_crc)).await {
             Err(error) if with_crc && may_refuse_crc(&error) => {
-                Box::pin(self.in_parts(&attributes, false)).await.map(outcome)
+                Box::pin(self.in_parts(&attributes, false)).await.map(to_created)
             }
-            copied => copied.map(outcome),
+            copy_result => copy_result.map(to_created),
         }
     }
 

@@ -41,29 +41,29 @@ struct Listing {
 
 /// Parses a listing, or returns `None` if the document is incomplete. From a listing of versions it takes only the old
 /// versions. It does not use serde, because scans spend most of their time here and keys must keep their white space.
-fn parse(xml: &str, root: &str) -> Option<Listing> {
+fn parse(xml: &str, root_element: &str) -> Option<Listing> {
     let xml = xml.trim_start_matches('\u{feff}');
     let mut reader = quick_xml::Reader::from_str(xml);
     let mut listing = Listing::default();
     let mut object = Object::default();
-    let mut is_left_out = false;
+    let mut is_current_version = false;
     let mut is_restored = false;
     let mut is_encoded = false;
     loop {
         // Advance to the next start tag, and finish the current object on the way if its element ends.
         let start = match reader.read_event().ok()? {
             Event::Start(start) => start,
-            Event::End(end) if end.local_name().into_inner() == root => break,
-            Event::Empty(empty) if empty.local_name().into_inner() == root => break,
+            Event::End(end) if end.local_name().into_inner() == root_element => break,
+            Event::Empty(empty) if empty.local_name().into_inner() == root_element => break,
             // Each field is read below together with its end tag, so any other end tag closes an object's element.
             Event::End(_) if object.key.is_empty() => return None,
             Event::End(_) => {
                 if is_restored {
                     object.archive = None;
                 }
-                let finished = std::mem::take(&mut object);
-                if !is_left_out {
-                    listing.objects.push(finished);
+                let finished_object = std::mem::take(&mut object);
+                if !is_current_version {
+                    listing.objects.push(finished_object);
                 }
                 continue;
             }
@@ -73,22 +73,22 @@ fn parse(xml: &str, root: &str) -> Option<Listing> {
 
         // The elements that contain fields are entered. Any other element is a field, and is read as a whole.
         let name = start.local_name().into_inner();
-        if name == root || matches!(name, "Contents" | "CommonPrefixes" | "Version") {
+        if name == root_element || matches!(name, "Contents" | "CommonPrefixes" | "Version") {
             object.is_directory = name == "CommonPrefixes";
-            is_left_out = false;
+            is_current_version = false;
             is_restored = false;
             continue;
         }
         let span = reader.read_to_end(start.name()).ok()?;
-        let raw = xml.get(span.start as usize..span.end as usize)?;
+        let raw_text = xml.get(span.start as usize..span.end as usize)?;
         if name == "UserMetadata" {
-            describe(&mut object, raw);
+            describe(&mut object, raw_text);
             continue;
         }
 
         // Decode the field's text, and store it in the current object or in the listing.
-        let literal = raw.strip_prefix("<![CDATA[").and_then(|rest| rest.strip_suffix("]]>"));
-        let text = literal.map(Cow::Borrowed).or_else(|| unescape(raw).ok())?;
+        let cdata_text = raw_text.strip_prefix("<![CDATA[").and_then(|rest| rest.strip_suffix("]]>"));
+        let text = cdata_text.map(Cow::Borrowed).or_else(|| unescape(raw_text).ok())?;
         if name == "StorageClass" && !text.eq_ignore_ascii_case(STANDARD) {
             object.listed_class = Some(text.to_string());
         }
@@ -100,11 +100,11 @@ fn parse(xml: &str, root: &str) -> Option<Listing> {
             "LastModified" => object.modified_ns = nanoseconds(&text),
             "StorageClass" if is_archive(&text) || text == TIERING => object.archive = Some(text.into_owned()),
             "StorageClass" => object.has_retrieval_fee = has_retrieval_fee(&text),
-            "RestoreStatus" => is_restored = raw.contains("<IsRestoreInProgress>false<"),
+            "RestoreStatus" => is_restored = raw_text.contains("<IsRestoreInProgress>false<"),
             "RestoreInfo" => is_restored = text.contains(RESTORED),
             "VersionId" => object.version_id = text.into_owned(),
             // Only a listing of versions has this field.
-            "IsLatest" => is_left_out = text == "true",
+            "IsLatest" => is_current_version = text == "true",
             "IsTruncated" => listing.is_truncated = Some(!matches!(text.trim(), "false" | "0")),
             "NextContinuationToken" => listing.token = text.into_owned(),
             "NextMarker" | "NextKeyMarker" => listing.marker = text.into_owned(),
@@ -154,7 +154,7 @@ pub(in crate::backend::objects) async fn page(
     client: &Client,
     KeyRange { prefix, after, token }: &KeyRange,
     delimiter: &str,
-    most: usize,
+    max_keys: usize,
 ) -> Result<Page, TransferError> {
     let api = client.dialect.s3_api();
     let marker = if token.is_empty() { Some(after.as_str()) } else { token.strip_prefix(MARKER) };
@@ -174,7 +174,7 @@ pub(in crate::backend::objects) async fn page(
                 .query("start-after", if token.is_empty() { after } else { "" }),
         };
         let request =
-            request.query("delimiter", delimiter).query("max-keys", &most.to_string()).query("prefix", prefix);
+            request.query("delimiter", delimiter).query("max-keys", &max_keys.to_string()).query("prefix", prefix);
         // A policy's condition on `s3:prefix` may match an empty prefix, but not a missing one.
         let request = if prefix.is_empty() && api.encodes_listings { request.flag("prefix=") } else { request };
         let request =
@@ -189,21 +189,21 @@ pub(in crate::backend::objects) async fn page(
             }
             listing => listing?,
         };
-        let no_token = || request.malformed("a truncated list and no token");
+        let no_token_error = || request.malformed("a truncated list and no token");
 
         // Work out the token of the next page, which is empty after the last one.
-        let next = match listing.is_truncated {
+        let next_token = match listing.is_truncated {
             Some(false) => String::new(),
             // S3 names the next marker only in listings with a delimiter. Otherwise the last key is the marker.
             Some(true) if marker.is_some() => {
-                let last = || listing.objects.iter().map(|object| &object.key).max();
-                let next = Some(&listing.marker).filter(|next| !next.is_empty()).or_else(last);
-                format!("{MARKER}{}", next.ok_or_else(no_token)?)
+                let last_key = || listing.objects.iter().map(|object| &object.key).max();
+                let next_marker = Some(&listing.marker).filter(|marker| !marker.is_empty()).or_else(last_key);
+                format!("{MARKER}{}", next_marker.ok_or_else(no_token_error)?)
             }
             // The store may know only the first version of the listing API, which pages by markers.
             Some(true) if listing.token.is_empty() => {
                 if !token.is_empty() || !api.may_list_by_markers {
-                    return Err(no_token());
+                    return Err(no_token_error());
                 }
                 client.lists_by_markers.store(true, Ordering::Relaxed);
                 continue;
@@ -211,10 +211,10 @@ pub(in crate::backend::objects) async fn page(
             _ => listing.token,
         };
         // A store that ignores the token would otherwise be listed for ever.
-        if !next.is_empty() && next == *token {
+        if !next_token.is_empty() && next_token == *token {
             return Err(request.malformed("the same page again"));
         }
-        return Ok(Page { objects: listing.objects, next });
+        return Ok(Page { objects: listing.objects, next: next_token });
     }
 }
 
