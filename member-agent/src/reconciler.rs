@@ -31,12 +31,12 @@ const TICK: Duration = Duration::from_secs(30);
 /// Starts and stops tasks to match the ledger whenever it changes, a task exits, secrets change or the resync is due.
 /// On `cancel`, stops every task in a state from which it can resume.
 pub async fn run(ledger: Ledger, mut runner: Runner, cancel: CancellationToken) {
-    let mut changes = ledger.changes();
+    let mut ledger_changes = ledger.changes();
     let mut tick = tokio::time::interval(TICK);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut seen = 0;
+    let mut seen_sequence = 0;
     let rotation = runner.rotation.clone();
-    let mut rotated = Box::pin(rotation.changed());
+    let mut secrets_changed = Box::pin(rotation.changed());
     loop {
         let due = tokio::select! {
             biased;
@@ -44,19 +44,19 @@ pub async fn run(ledger: Ledger, mut runner: Runner, cancel: CancellationToken) 
             // The first tick fires immediately.
             _ = tick.tick() => Due::All,
             due = runner.next_exit() => due,
-            ids = &mut rotated => {
-                rotated.set(rotation.changed());
+            ids = &mut secrets_changed => {
+                secrets_changed.set(rotation.changed());
                 runner.restart(&ids);
                 Due::Only(ids)
             }
             // The changed ids are added below. This cannot fail, since `ledger` owns the sender.
-            Ok(()) = changes.changed() => Due::Only(BTreeSet::new()),
+            Ok(()) = ledger_changes.changed() => Due::Only(BTreeSet::new()),
         };
-        let changed = ledger.changed_since(seen);
-        seen = changed.sequence;
-        let due = due.and(changed.entries.into_iter().map(|entry| entry.assignment.id.clone()));
-        let assigned = gather::gather(&ledger, &due, runner.ended());
-        runner.apply(plan::plan(&assigned, &runner.running(&due))).await;
+        let new_changes = ledger.changed_since(seen_sequence);
+        seen_sequence = new_changes.sequence;
+        let due = due.and(new_changes.entries.into_iter().map(|entry| entry.assignment.id.clone()));
+        let assignments = gather::gather(&ledger, &due, runner.ended());
+        runner.apply(plan::plan(&assignments, &runner.running(&due))).await;
     }
     runner.stop().await;
 }

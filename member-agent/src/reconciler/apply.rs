@@ -97,7 +97,7 @@ impl Runner {
         let dispatcher = self.dispatcher.clone();
         let cancel = CancellationToken::new();
         let running = Running { id: id.clone(), generation, task_kind, stopping: false };
-        let token = cancel.clone();
+        let task_cancel = cancel.clone();
         let assignment_id = id.clone();
         let rotation = self.rotation.clone();
         let task = self.tasks.spawn(async move {
@@ -105,22 +105,22 @@ impl Runner {
                 match task_kind {
                     TaskKind::Working => {
                         // Record the secrets that the work starts with, so that a change restarts it.
-                        token.run_until_cancelled(Box::pin(rotation.record(&assignment_id))).await;
-                        dispatcher.work(&assignment_id, generation, token).await
+                        task_cancel.run_until_cancelled(Box::pin(rotation.record(&assignment_id))).await;
+                        dispatcher.work(&assignment_id, generation, task_cancel).await
                     }
                     TaskKind::Cleaning => {
-                        match token.run_until_cancelled(dispatcher.caches.until_evictable(&assignment_id)).await {
-                            Some(true) => dispatcher.clean(&assignment_id, generation, token).await,
+                        match task_cancel.run_until_cancelled(dispatcher.caches.until_evictable(&assignment_id)).await {
+                            Some(true) => dispatcher.clean(&assignment_id, generation, task_cancel).await,
                             _ => Outcome::Stopped,
                         }
                     }
                 }
             };
-            let calls = PendingCalls::default();
-            let outcome = calls.track(Box::pin(work)).await;
+            let blocking_calls = PendingCalls::default();
+            let outcome = blocking_calls.track(Box::pin(work)).await;
             // Wait for the task's blocking calls. A call that is left running could undo what the next task does, such
             // as pausing a job.
-            if !calls.wait(PENDING_TIMEOUT).await {
+            if !blocking_calls.wait(PENDING_TIMEOUT).await {
                 tracing::warn!(
                     id = assignment_id,
                     "stopped work is still blocked after {PENDING_TIMEOUT:?}; continuing without it"
@@ -143,15 +143,18 @@ impl Runner {
                 (error.id(), Outcome::Settled)
             }
         };
-        let ended = self.assignments.remove(&task).and_then(|id| self.running.remove(&id));
-        let Some(Task { running, repeat, .. }) = ended else { return Due::All };
+        let exited_task = self.assignments.remove(&task).and_then(|id| self.running.remove(&id));
+        let Some(Task { running, repeat, .. }) = exited_task else { return Due::All };
         let due = if running.task_kind == TaskKind::Cleaning {
             // The cleanup may have freed space for caches that did not fit. So rerun every finished cache task that is
             // not ready, and repeat the running ones after they end.
             let is_cache = |id: &str| id.starts_with("cache/");
             let is_ready = |id: &str, generation: u64| {
-                let last = self.dispatcher.core.ledger.last_report(id).filter(|last| last.generation == generation);
-                last.is_some_and(|last| matches!(last.report, Report::Cache(cache) if cache.phase == CachePhase::Ready))
+                let last_report = self.dispatcher.core.ledger.last_report(id);
+                last_report.is_some_and(|stored| {
+                    stored.generation == generation
+                        && matches!(stored.report, Report::Cache(cache) if cache.phase == CachePhase::Ready)
+                })
             };
             self.ended.retain(|id, (generation, _)| !is_cache(id) || is_ready(id, *generation));
             for task in self.running.values_mut() {

@@ -71,18 +71,18 @@ pub(super) fn check_users_mount_point(access: &FolderAccess, directory: &Path) -
     Err(Problem { reason: Reason::AccessDenied, message, retrying: false })
 }
 
-/// Returns why the work's host directories cannot be used here, or `None`. `caches` is whether this agent runs on a
-/// caching node.
-pub(super) fn refused(work: &Work, allowed: Option<&Path>, caches: bool) -> Option<Problem> {
+/// Returns why the work's host directories cannot be used here, or `None`.
+pub(super) fn refused(work: &Work, allowed_root: Option<&Path>, is_caching_node: bool) -> Option<Problem> {
     let problem = |reason: Reason, message: String| Problem { reason, message, retrying: false };
-    let is_outside_allowed = |uri: &&Uri| allowed.is_some_and(|allowed| !is_below(Path::new(uri.path()), allowed));
+    let is_outside_allowed =
+        |uri: &&Uri| allowed_root.is_some_and(|allowed_root| !is_below(Path::new(uri.path()), allowed_root));
     // Every directory must be below the allowed root, including the areas that store earlier versions of files.
     let kept_versions = work.endpoints().flat_map(|endpoint| &endpoint.version).filter(|version| !version.is_present);
     let areas = kept_versions.map(|version| &version.area).chain(work.target_area());
     let mut folders = work.endpoints().map(|endpoint| &endpoint.uri).chain(areas).filter(|uri| uri.is_folder());
     if let Some(uri) = folders.find(is_outside_allowed) {
-        let allowed = allowed.unwrap_or(Path::new("/")).display();
-        let message = format!("{uri} is not below {allowed}, the only host directory that this cluster allows");
+        let allowed_root = allowed_root.unwrap_or(Path::new("/")).display();
+        let message = format!("{uri} is not below {allowed_root}, the only host directory that this cluster allows");
         return Some(problem(Reason::AccessDenied, message));
     }
     // Paused work is exempt: it opens nothing, and must be able to stop even if its folder is now refused.
@@ -94,7 +94,7 @@ pub(super) fn refused(work: &Work, allowed: Option<&Path>, caches: bool) -> Opti
     if let Some(problem) = exposes_protected(work) {
         return Some(problem);
     }
-    if caches || matches!(work, Work::Cache(_) | Work::Engine(_)) {
+    if is_caching_node || matches!(work, Work::Cache(_) | Work::Engine(_)) {
         return None;
     }
     // This agent has no access to the nodes' directories. Nodes can read sources for it, but cannot write targets for

@@ -80,21 +80,21 @@ fn assigned(entry: &Entry, ended: &Ended) -> Assigned {
 /// Whether a report is final for its generation, even across restarts. Cache reports never are: caches are rechecked at
 /// every start.
 fn finished(report: &Report) -> bool {
-    let given_up = |problem: &Option<Problem>| problem.as_ref().is_some_and(|problem| !problem.retrying);
+    let has_given_up = |problem: &Option<Problem>| problem.as_ref().is_some_and(|problem| !problem.retrying);
     match report {
         Report::Scan(scan) => scan.found.is_some(),
         Report::Contents(contents) => contents.result_root.is_some(),
         Report::Cache(_) | Report::Engine(_) | Report::Mount(_) | Report::Serve(_) | Report::Watch(_) => false,
-        Report::Backup(backup) => backup.written.is_some() || given_up(&backup.problem),
-        Report::Repository(repository) => repository.found.is_some() || given_up(&repository.problem),
+        Report::Backup(backup) => backup.written.is_some() || has_given_up(&backup.problem),
+        Report::Repository(repository) => repository.found.is_some() || has_given_up(&repository.problem),
         Report::Migrate(migrate) | Report::Restore(RestoreReport { copy: migrate, .. }) => match migrate.phase {
             MigratePhase::Done | MigratePhase::Failed | MigratePhase::Discarded => true,
             MigratePhase::Planning | MigratePhase::Copying | MigratePhase::Verifying => false,
         },
         Report::Load(load) => matches!(load.phase, LoadPhase::Done | LoadPhase::Failed),
         Report::Process(process) => !matches!(process.phase, ProcessPhase::Waiting | ProcessPhase::Running),
-        Report::Remove(remove) => remove.removed || given_up(&remove.problem),
-        Report::Keep(keep) => keep.inventory.is_some() || given_up(&keep.problem),
+        Report::Remove(remove) => remove.removed || has_given_up(&remove.problem),
+        Report::Keep(keep) => keep.inventory.is_some() || has_given_up(&keep.problem),
         Report::Claim(claim) => claim.problem.as_ref().is_none_or(Problem::is_refusal),
         Report::Leave(leave) => leave.left,
     }

@@ -71,7 +71,7 @@ impl CacheTasks {
         };
         // Fetch the files, through the external engine if the cache has one.
         let progress = watch::Sender::new(PrefetchProgress::default());
-        let changes = progress.subscribe();
+        let progress_receiver = progress.subscribe();
         let started = Instant::now();
         let prefetch = async {
             if let Some(external) = self.cache_of(&work.dataset)?.and_then(|cache| cache.external) {
@@ -83,41 +83,41 @@ impl CacheTasks {
                     Err(EngineError::NotPrepared { .. } | EngineError::Superseded { .. }) => {
                         tokio::time::sleep(POLL_INTERVAL).await;
                     }
-                    prefetched => return Ok(prefetched?),
+                    prefetch_result => return Ok(prefetch_result?),
                 }
             }
         };
         tokio::pin!(prefetch);
         // Publish the progress at every tick until the fetch ends.
         let mut tick = ticker();
-        let prefetched = loop {
+        let prefetch_result = loop {
             tokio::select! {
-                prefetched = &mut prefetch => break prefetched?,
+                prefetch_result = &mut prefetch => break prefetch_result?,
                 _ = tick.tick() => {
-                    let now = report(work, &changes.borrow(), started.elapsed());
-                    self.core.publish(id, generation, Report::Load(now)).await?;
+                    let progress_report = report(work, &progress_receiver.borrow(), started.elapsed());
+                    self.core.publish(id, generation, Report::Load(progress_report)).await?;
                 }
             }
         };
         // Build the final report.
-        let mut last = report(work, &prefetched, started.elapsed());
-        last.progress.eta_seconds = None;
-        last.phase = LoadPhase::Done;
-        if prefetched.page_cache_left_out > 0 {
-            last.message = format!(
+        let mut final_report = report(work, &prefetch_result, started.elapsed());
+        final_report.progress.eta_seconds = None;
+        final_report.phase = LoadPhase::Done;
+        if prefetch_result.page_cache_left_out > 0 {
+            final_report.message = format!(
                 "{} bytes are on disk only: the page cache had room for {} bytes, half of what is available",
-                prefetched.page_cache_left_out, prefetched.page_cache_budget
+                prefetch_result.page_cache_left_out, prefetch_result.page_cache_budget
             );
         }
         // A path that the dataset lacks fails the load only now, so that the other paths have been loaded.
-        last.problem = failure(missing_target, prefetched.without_space, quota);
-        if last.problem.is_some() {
-            last.phase = LoadPhase::Failed;
+        final_report.problem = failure(missing_target, prefetch_result.without_space, quota);
+        if final_report.problem.is_some() {
+            final_report.phase = LoadPhase::Failed;
         }
         if is_native {
             self.report_cache(&work.dataset).await?;
         }
-        Ok(Report::Load(last))
+        Ok(Report::Load(final_report))
     }
 
     /// Adds the targets of symbolic links to the request's paths. Returns a problem if a requested path is not in the
@@ -127,16 +127,17 @@ impl CacheTasks {
         let root = request.root;
         let paths = request.paths.clone();
         blocks::pull(&self.core.link, &blocks, root).await?;
-        let find = move || {
-            let get = blocks.getter();
+        let resolve_paths = move || {
+            let get_block = blocks.getter();
             let is_missing = |path: &&RelativePath| {
-                lookup(root, path, &get) == Ok(None) && links::resolve(root, path, &get) == Ok(None)
+                lookup(root, path, &get_block) == Ok(None) && links::resolve(root, path, &get_block) == Ok(None)
             };
-            (links::reachable(root, &paths, &get), paths.iter().find(is_missing).cloned())
+            (links::reachable(root, &paths, &get_block), paths.iter().find(is_missing).cloned())
         };
-        let (reachable, missing) = fluvial_runtime::spawn_blocking(find).await.map_err(|_| WorkError::Cancelled)?;
-        request.paths.extend(reachable.map_err(|error| WorkError::new(Reason::Internal, &error, true))?);
-        Ok(missing.map(|path| {
+        let (link_targets, missing_path) =
+            fluvial_runtime::spawn_blocking(resolve_paths).await.map_err(|_| WorkError::Cancelled)?;
+        request.paths.extend(link_targets.map_err(|error| WorkError::new(Reason::Internal, &error, true))?);
+        Ok(missing_path.map(|path| {
             let message = format!("dataset \"{dataset}\" has no \"/{path}\": correct the path, or set loadMetadata if it is new at the source");
             Problem { reason: Reason::TargetNotFound, message, retrying: false }
         }))
@@ -195,11 +196,11 @@ fn failure(missing_target: Option<Problem>, without_space: Option<String>, quota
     })
 }
 
-/// The report of a load that has been running for the time `took`.
+/// The report of a load that has been running for the time `elapsed`.
 #[allow(clippy::cast_precision_loss, reason = "the rate is for display only")]
-fn report(work: &LoadWork, prefetched: &PrefetchProgress, took: Duration) -> LoadReport {
-    let rate = if took.is_zero() { 0.0 } else { prefetched.bytes_done as f64 / took.as_secs_f64() };
-    let left = prefetched.bytes_total.saturating_sub(prefetched.bytes_done) as f64;
+fn report(work: &LoadWork, prefetched: &PrefetchProgress, elapsed: Duration) -> LoadReport {
+    let bytes_per_second = if elapsed.is_zero() { 0.0 } else { prefetched.bytes_done as f64 / elapsed.as_secs_f64() };
+    let bytes_left = prefetched.bytes_total.saturating_sub(prefetched.bytes_done) as f64;
     LoadReport {
         phase: LoadPhase::Loading,
         idle: false,
@@ -209,8 +210,8 @@ fn report(work: &LoadWork, prefetched: &PrefetchProgress, took: Duration) -> Loa
             files_total: prefetched.files_total,
             bytes_done: prefetched.bytes_done,
             bytes_total: prefetched.bytes_total,
-            bytes_per_second: rate,
-            eta_seconds: (rate > 0.0).then(|| left / rate),
+            bytes_per_second,
+            eta_seconds: (bytes_per_second > 0.0).then(|| bytes_left / bytes_per_second),
             bottleneck: None,
             nodes: None,
         },

@@ -61,14 +61,14 @@ pub enum Step {
 
 /// Returns the steps that converge `running` on `assigned`: stops first, each kind in id order.
 pub fn plan(assigned: &[Assigned], running: &[Running]) -> Vec<Step> {
-    let tasks: BTreeMap<&str, &Running> = running.iter().map(|task| (task.id.as_str(), task)).collect();
-    let known: BTreeSet<&str> = assigned.iter().map(|assigned| assigned.id.as_str()).collect();
-    let orphans = running.iter().filter(|task| !task.stopping && !known.contains(task.id.as_str()));
+    let tasks_by_id: BTreeMap<&str, &Running> = running.iter().map(|task| (task.id.as_str(), task)).collect();
+    let assigned_ids: BTreeSet<&str> = assigned.iter().map(|assigned| assigned.id.as_str()).collect();
+    let orphans = running.iter().filter(|task| !task.stopping && !assigned_ids.contains(task.id.as_str()));
     let mut steps: Vec<Step> = orphans.map(|task| Step::Stop { id: task.id.clone() }).collect();
-    for assigned in assigned {
-        let step = match tasks.get(assigned.id.as_str()) {
-            Some(task) => step_with_task(assigned, task),
-            None => step_without_task(assigned),
+    for assignment in assigned {
+        let step = match tasks_by_id.get(assignment.id.as_str()) {
+            Some(task) => step_with_task(assignment, task),
+            None => step_without_task(assignment),
         };
         steps.extend(step);
     }
@@ -90,11 +90,13 @@ fn step_with_task(assigned: &Assigned, task: &Running) -> Option<Step> {
 fn step_without_task(assigned: &Assigned) -> Option<Step> {
     let id = assigned.id.clone();
     let generation = assigned.generation;
-    match (assigned.unassigned, assigned.settled) {
-        (false, false) => Some(Step::Start { id, generation }),
-        (false, true) => None,
-        (true, false) if assigned.needs_cleanup => Some(Step::Clean { id, generation }),
-        (true, _) => Some(Step::Forget { id, generation }),
+    if assigned.unassigned {
+        let is_cleanup_due = assigned.needs_cleanup && !assigned.settled;
+        Some(if is_cleanup_due { Step::Clean { id, generation } } else { Step::Forget { id, generation } })
+    } else if assigned.settled {
+        None
+    } else {
+        Some(Step::Start { id, generation })
     }
 }
 

@@ -58,8 +58,8 @@ impl Dispatcher {
     /// Runs an assignment at this generation until it finishes, fails permanently or is cancelled.
     pub(super) async fn work(&self, id: &str, generation: u64, cancel: CancellationToken) -> Outcome {
         let mut backoff = Backoff::new(INITIAL_RETRY_DELAY, MAX_RETRY_DELAY);
-        let mut changed_attempts = 0;
-        let mut reported = None;
+        let mut source_changed_attempts = 0;
+        let mut latest_problem = None;
         let mut failing_since = None;
         let mut stall = copying::stall::Stall::new(&self.core, id);
         loop {
@@ -70,11 +70,12 @@ impl Dispatcher {
                 .ledger
                 .assignment(id)
                 .is_some_and(|assignment| matches!(assignment.work, Work::Migrate(copy) if !copy.cancel));
-            let mut attempt = Box::pin(trace::attempt(id, Box::pin(self.attempt(id, generation, &cancel)), |ended| {
-                let Err((_, WorkError::Problem(problem))) = ended else { return None };
-                Some(problem.message.clone())
-            }));
-            let ended = tokio::select! {
+            let mut attempt =
+                Box::pin(trace::attempt(id, Box::pin(self.attempt(id, generation, &cancel)), |attempt_result| {
+                    let Err((_, WorkError::Problem(problem))) = attempt_result else { return None };
+                    Some(problem.message.clone())
+                }));
+            let attempt_result = tokio::select! {
                 biased;
                 () = cancel.cancelled() => {
                     if is_copy {
@@ -84,32 +85,35 @@ impl Dispatcher {
                     }
                     return Outcome::Stopped;
                 }
-                ended = &mut attempt => ended,
-                silent = Box::pin(stall.silence()), if is_copy => Err(silent),
+                attempt_result = &mut attempt => attempt_result,
+                silence_error = Box::pin(stall.silence()), if is_copy => Err(silence_error),
             };
             // If a server has fallen silent, the attempt is unfinished. Stop it now rather than after the backoff.
             drop(attempt);
-            let (work, mut problem) = match ended {
+            let (work, mut problem) = match attempt_result {
                 Ok(()) => return Outcome::Settled,
                 Err((_, WorkError::Cancelled)) => return Outcome::Stopped,
                 Err((work, WorkError::Problem(problem))) => (work, problem),
             };
             // The attempt has failed. Decide whether to retry, and how soon.
             stall.judge(work.as_ref(), &mut problem);
-            limit_changed_attempts(work.as_ref(), &mut problem, &mut changed_attempts);
-            let polling = !problem.retrying && work.as_ref().is_some_and(|work| is_polled(work, &problem));
-            if polling {
+            limit_changed_attempts(work.as_ref(), &mut problem, &mut source_changed_attempts);
+            let is_polling = !problem.retrying && work.as_ref().is_some_and(|work| is_polled(work, &problem));
+            if is_polling {
                 slow_down_polling(&mut backoff, work.as_ref(), &problem, started.elapsed(), &mut failing_since);
             }
             // A cache's message names the file that failed first, which varies between attempts. So only the reasons of
             // a cache's problems are compared.
-            let is_repeated = |last: Problem| match work {
-                Some(Work::Cache(_)) => last.reason == problem.reason && self.caches.cache_has_failed(id, generation),
-                _ => last == problem,
+            let is_repeated = |previous: Problem| match work {
+                Some(Work::Cache(_)) => {
+                    previous.reason == problem.reason && self.caches.cache_has_failed(id, generation)
+                }
+                _ => previous == problem,
             };
             // Work that is retried indefinitely can fail in the same way for days, so a repeated problem is not logged
             // or reported again.
-            if reported.replace(problem.clone()).is_some_and(|last| polling && is_repeated(last)) {
+            let previous_problem = latest_problem.replace(problem.clone());
+            if is_polling && previous_problem.is_some_and(is_repeated) {
                 if sleep_unless_cancelled(&mut backoff, &cancel).await {
                     continue;
                 }
@@ -124,7 +128,7 @@ impl Dispatcher {
                 problem.message
             );
             // Report the failure, and then give up or wait for the next attempt.
-            let retrying = problem.retrying || polling;
+            let retrying = problem.retrying || is_polling;
             if let Some(work) = work {
                 Box::pin(self.record_failure(id, generation, &work, problem)).await;
             }
@@ -151,12 +155,12 @@ impl Dispatcher {
     pub(super) async fn clean(&self, id: &str, generation: u64, cancel: CancellationToken) -> Outcome {
         let mut backoff = Backoff::new(INITIAL_RETRY_DELAY, MAX_RETRY_DELAY);
         loop {
-            let cleaned = tokio::select! {
+            let cleanup_result = tokio::select! {
                 biased;
                 () = cancel.cancelled() => return Outcome::Stopped,
-                cleaned = Box::pin(self.clean_up_work(id)) => cleaned,
+                cleanup_result = Box::pin(self.clean_up_work(id)) => cleanup_result,
             };
-            match cleaned {
+            match cleanup_result {
                 Ok(()) => break,
                 Err(WorkError::Cancelled) => return Outcome::Stopped,
                 Err(WorkError::Problem(problem)) => {
@@ -204,7 +208,8 @@ impl Dispatcher {
         self.core.ledger.until_secrets_arrive(id).await;
         let assignment = self.core.ledger.assignment(id);
         // If the assignment has changed since this task was planned, stop. The reconciler then plans again.
-        let Some(assignment) = assignment.filter(|a| a.generation == generation && !a.unassigned) else {
+        let Some(assignment) = assignment.filter(|current| current.generation == generation && !current.unassigned)
+        else {
             return Err((None, WorkError::Cancelled));
         };
         let Assignment { work, mut secrets, .. } = assignment;
@@ -233,8 +238,8 @@ impl Dispatcher {
         if !is_cancelled && let Err(error) = self.core.check_folders(&work).await {
             return Err((Some(work), error));
         }
-        let performed = Box::pin(self.perform(id, generation, &work, &secrets, cancel)).await;
-        performed.map_err(|error| (Some(work), error))
+        let work_result = Box::pin(self.perform(id, generation, &work, &secrets, cancel)).await;
+        work_result.map_err(|error| (Some(work), error))
     }
 
     /// Hands the work to the tasks for its kind, and publishes the report that they return.
@@ -247,7 +252,7 @@ impl Dispatcher {
         cancel: &CancellationToken,
     ) -> Result<(), WorkError> {
         // For each kind of work, the special cases come before the general one.
-        let done = match work {
+        let work_result = match work {
             Work::Scan(scan) if !self.core.env.caches && is_on_machines(scan) => {
                 self.scans.scan_elsewhere(id, generation, scan).await
             }
@@ -270,12 +275,12 @@ impl Dispatcher {
                 let pass = Box::pin(self.copies.migrate_with_restores(id, generation, migrate, secrets, cancel));
                 let pass = Box::pin(self.copies.while_claim_is_free(migrate, pass));
                 let pass = Box::pin(self.core.with_source_users(migrate, pass));
-                let mut ended = Box::pin(self.copies.with_tables(pass, migrate, secrets, cancel)).await;
-                if let Ok(report) = &mut ended {
+                let mut pass_result = Box::pin(self.copies.with_tables(pass, migrate, secrets, cancel)).await;
+                if let Ok(report) = &mut pass_result {
                     Box::pin(self.core.note_target_user(report, migrate)).await;
                     Box::pin(self.copies.note_empty_sources(report, migrate, secrets)).await;
                 }
-                ended
+                pass_result
             }
             Work::Remove(remove) => self.copies.remove(remove, secrets, cancel).await,
             Work::Keep(keep) => Box::pin(self.copies.maintain_area(keep, secrets)).await,
@@ -305,7 +310,7 @@ impl Dispatcher {
             Work::Paused(_) => return Ok(()),
             Work::Leave(_) => self.leave().await,
         };
-        let report = done?;
+        let report = work_result?;
         self.core.publish(id, generation, report).await.map_err(WorkError::from)
     }
 
@@ -340,10 +345,10 @@ impl Dispatcher {
                     problem.reason = Reason::NotCleanedUp;
                 }
                 let progress = self.last_progress(id);
-                let kept = phase == MigratePhase::Failed && !copy.cancel && self.copies.keep_output(copy);
+                let is_output_kept = phase == MigratePhase::Failed && !copy.cancel && self.copies.keep_output(copy);
                 let report = MigrateReport {
                     pass: copy.pass_number(),
-                    kept,
+                    kept: is_output_kept,
                     ..MigrateReport::unfinished(phase, progress, Some(problem))
                 };
                 if matches!(work, Work::Migrate(_)) {

@@ -85,22 +85,22 @@ impl CacheRoutes {
     /// Opens the sources of a relay, without connecting yet. The cluster's agent reads from the other cluster, and a
     /// node reads through its cluster's agent.
     pub(super) fn open(&self, relayed: &RelayedSources) -> Result<Vec<OpenMount>, WorkError> {
-        let RelayedSources { relay, connections: name, operation, sources } = relayed;
-        let connections = self.connections.get(&relay.cluster, name, || {
+        let RelayedSources { relay, connections: connections_name, operation, sources } = relayed;
+        let connections = self.connections.get(&relay.cluster, connections_name, || {
             if self.core.env.is_cluster_agent {
-                return self.awaited.connections(&self.dialler, relay, name);
+                return self.awaited.connections(&self.dialler, relay, connections_name);
             }
             let channel = self.core.env.share.cluster_agent()?;
-            Ok(Arc::new(Connections::new(name, channel.clone(), vec![channel; NODE_LANES - 1])))
+            Ok(Arc::new(Connections::new(connections_name, channel.clone(), vec![channel; NODE_LANES - 1])))
         });
         let connections = connections.map_err(|error| WorkError::new(Reason::Unreachable, &error, true))?;
-        let open = |(number, source): (u32, &RelayedSource)| {
+        let open_source = |(number, source): (u32, &RelayedSource)| {
             let backend = RelayBackend::new(connections.clone(), source.name.clone(), number)
                 .with_operation(operation)
                 .with_scheme(&source.scheme);
             Ok(OpenMount { path: locate::path(&source.path)?, backend: Arc::new(ReadOnly(backend)) })
         };
-        (0..).zip(sources).map(open).collect()
+        (0..).zip(sources).map(open_source).collect()
     }
 
     /// Starts forwarding a cache's relays to the cluster's nodes, and probing whether the relays and the sources in
@@ -122,7 +122,7 @@ impl CacheRoutes {
         }
         // Each probe starts from its last reported result, if there is one.
         let reported_reach = last_report(&self.core, &id).unwrap_or_default().reach;
-        let probe = |key: &String, alternatives, kind, initial_reach| Probe {
+        let new_probe = |key: &String, alternatives, kind, initial_reach| Probe {
             core: self.core.clone(),
             id: id.clone(),
             key: key.clone(),
@@ -135,15 +135,15 @@ impl CacheRoutes {
             let initial_reach =
                 if is_replaced { Reach::Failed("an earlier probe failed".to_owned()) } else { Reach::Probing };
             let kind = if work.write_targets.is_empty() { Kind::Place } else { Kind::WrittenPlace };
-            probes.push(probe(&key, alternatives, kind, initial_reach));
+            probes.push(new_probe(&key, alternatives, kind, initial_reach));
         }
         // Forward and probe each relay once, even if several versions use it.
-        let mut forwarded = Vec::new();
+        let mut forwarded_relays = Vec::new();
         for (operation, relayed) in BTreeMap::from_iter(work.relays().map(|relayed| (&relayed.operation, relayed))) {
             let sources = self.open(relayed)?;
             let backends = sources.iter().map(|source| source.backend.clone()).collect();
-            forwarded.push(self.relays.forward(operation, self.core.env.nodes.cluster(), backends));
-            probes.push(probe(operation, vec![sources], Kind::Relay, Reach::Probing));
+            forwarded_relays.push(self.relays.forward(operation, self.core.env.nodes.cluster(), backends));
+            probes.push(new_probe(operation, vec![sources], Kind::Relay, Reach::Probing));
         }
         // Replace the previous generation's relays and probes.
         self.stop(uid);
@@ -152,8 +152,9 @@ impl CacheRoutes {
             .nodes
             .set_probes(&id, probes.iter().map(|probe| (probe.key.clone(), probe.reach.clone())).collect());
         if !probes.is_empty() {
-            let probes = fluvial_runtime::spawn(async { drop(join_all(probes.into_iter().map(Probe::run)).await) });
-            let running = Running { generation, _forwarded: forwarded, _probes: AbortOnDropHandle::new(probes) };
+            let probe_task = fluvial_runtime::spawn(async { drop(join_all(probes.into_iter().map(Probe::run)).await) });
+            let running =
+                Running { generation, _forwarded: forwarded_relays, _probes: AbortOnDropHandle::new(probe_task) };
             self.running().insert(uid.clone(), running);
         }
         Ok(())
@@ -194,16 +195,15 @@ impl Probe {
     /// Probes with backoff until the sources are reached, and records each change of the result. Probing resumes
     /// whenever the cache reports that its source is unreachable. Never returns.
     async fn run(mut self) {
-        let longest = if self.kind == Kind::Relay { MAX_RELAY_DELAY } else { MAX_PLACE_DELAY };
-        let mut backoff = Backoff::new(FIRST_PROBE_DELAY, longest);
+        let max_delay = if self.kind == Kind::Relay { MAX_RELAY_DELAY } else { MAX_PLACE_DELAY };
+        let mut backoff = Backoff::new(FIRST_PROBE_DELAY, max_delay);
         loop {
             if self.reach == Reach::Reached {
                 backoff.reset();
                 tokio::time::sleep(RECHECK_INTERVAL).await;
                 let problem = last_report(&self.core, &self.id).and_then(|report| report.problem);
-                if self.kind == Kind::WrittenPlace
-                    || problem.is_none_or(|problem| problem.reason != Reason::Unreachable)
-                {
+                let reports_unreachable = problem.is_some_and(|problem| problem.reason == Reason::Unreachable);
+                if self.kind == Kind::WrittenPlace || !reports_unreachable {
                     continue;
                 }
             }

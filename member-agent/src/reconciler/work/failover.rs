@@ -55,14 +55,16 @@ pub(super) async fn silence(sources: &[OpenMount]) -> TransferError {
 /// Returns once a pass has stopped making progress and a probe of its sources fails.
 async fn outage(sources: &[OpenMount], progress: watch::Receiver<Progress>) -> TransferError {
     let mut pause = FIRST_PAUSE;
-    let mut last = (0, 0);
+    let mut previous_counts = (0, 0);
     loop {
         tokio::time::sleep(pause).await;
-        let (done, is_reading) = {
-            let now = progress.borrow();
-            ((now.files_done, now.bytes_done), matches!(now.phase, Phase::Listing | Phase::Copying))
+        let (done_counts, is_reading) = {
+            let current = progress.borrow();
+            ((current.files_done, current.bytes_done), matches!(current.phase, Phase::Listing | Phase::Copying))
         };
-        if std::mem::replace(&mut last, done) != done || !is_reading {
+        let has_advanced = done_counts != previous_counts;
+        previous_counts = done_counts;
+        if has_advanced || !is_reading {
             pause = FIRST_PAUSE;
         } else if let Err(error) = probe(sources).await {
             return error;

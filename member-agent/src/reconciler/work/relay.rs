@@ -29,7 +29,8 @@ impl CopyTasks {
         secrets: &Secrets,
     ) -> Result<Report, WorkError> {
         // A connection needs a port on this agent, an address of the other agent, or a hub that joins the two.
-        if !self.handler.awaited.port && work.peer_address.is_empty() && !work.through_hub {
+        let can_connect = self.handler.awaited.port || !work.peer_address.is_empty() || work.through_hub;
+        if !can_connect {
             let message = format!(
                 "serve sources: neither this agent nor that of {} listens, and no hub may connect them: {EXPOSE}",
                 work.peer
@@ -39,7 +40,7 @@ impl CopyTasks {
         let mut mounts = locate::mounts(&work.sources, secrets, &self.core.env.transfer)?;
         mounts.iter_mut().for_each(|mount| mount.location.selection.reports_losses = work.for_mirror);
         let backends = self.core.open(&work.dataset, &mounts)?.into_iter().map(|mount| mount.backend).collect();
-        let _served = self.relays.serve(&work.operation, &work.peer, backends);
+        let _serving_guard = self.relays.serve(&work.operation, &work.peer, backends);
         let dialler = self.dialler.for_other_clusters();
         let ServeWork { peer, peer_address, through_hub, operation, .. } = work;
         // Keep dialling the reader in case it cannot dial this agent, and report the pods that use source PVCs.
@@ -64,17 +65,18 @@ impl CopyTasks {
                 mount.location.selection.needs_readable = needs_readable;
                 mount.location.selection.reports_losses = matches!(work.task(), Task::Mirror { .. });
             }
-            let open = self.core.open(&work.dataset, &mounts)?;
-            return Ok((mounts, open));
+            let open_mounts = self.core.open(&work.dataset, &mounts)?;
+            return Ok((mounts, open_mounts));
         };
-        let awaited = &self.handler.awaited;
-        let connections =
-            awaited.connections(&self.dialler.for_other_clusters(), relay, &work.operation).map_err(|error| {
-                let message = fluvial_model::causes::chain(&error);
-                WorkError::Problem(Problem { reason: Reason::Unreachable, message, retrying: true })
-            })?;
+        let reverse_connections = &self.handler.awaited;
+        let connections = reverse_connections
+            .connections(&self.dialler.for_other_clusters(), relay, &work.operation)
+            .map_err(|error| {
+            let message = fluvial_model::causes::chain(&error);
+            WorkError::Problem(Problem { reason: Reason::Unreachable, message, retrying: true })
+        })?;
         let mut mounts = Vec::new();
-        let mut open = Vec::new();
+        let mut open_mounts = Vec::new();
         for (number, endpoint) in (0..).zip(&work.sources) {
             let uri = endpoint.uri.to_string();
             let path =
@@ -86,9 +88,9 @@ impl CopyTasks {
             let backend = RelayBackend::new(connections.clone(), name, number).with_scheme(endpoint.uri.scheme());
             let backend = ReadOnly(backend.with_listed_metadata(location.has_listed_metadata().unwrap_or_default()));
             let backend: Arc<dyn Reader> = Arc::new(backend);
-            open.push(OpenMount { path: path.clone(), backend });
+            open_mounts.push(OpenMount { path: path.clone(), backend });
             mounts.push(SourceMount { path, location });
         }
-        Ok((mounts, open))
+        Ok((mounts, open_mounts))
     }
 }

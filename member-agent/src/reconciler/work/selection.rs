@@ -20,18 +20,18 @@ impl CopyTasks {
         if has_files || !is_filtered || work.relay.is_some() || !matches!(work.task(), Task::Mirror { .. }) {
             return;
         }
-        let mut unfiltered = Box::new(work.clone());
-        for source in &mut unfiltered.sources {
+        let mut unfiltered_work = Box::new(work.clone());
+        for source in &mut unfiltered_work.sources {
             source.filter.include.clear();
             source.filter.exclude = vec![format!("{DIRECTORY}/")];
         }
-        let Ok((_, sources)) = self.sources(&unfiltered, secrets) else { return };
+        let Ok((_, sources)) = self.sources(&unfiltered_work, secrets) else { return };
         // List each source without its filter, up to the first file. The flag is set only if every listing succeeds and
         // finds none.
         for source in sources {
             let (sender, mut receiver) = mpsc::channel::<Found>(1);
             // The listing stops when the receiver is dropped.
-            let any_file = async move {
+            let finds_file = async move {
                 while let Some(found) = receiver.recv().await {
                     if !found.entry.is_directory() {
                         return true;
@@ -39,8 +39,8 @@ impl CopyTasks {
                 }
                 false
             };
-            let (listed, has_file) = tokio::join!(source.backend.list(Detail::Tags, sender), any_file);
-            if has_file || listed.is_err() {
+            let (list_result, has_file) = tokio::join!(source.backend.list(Detail::Tags, sender), finds_file);
+            if has_file || list_result.is_err() {
                 return;
             }
         }

@@ -60,19 +60,22 @@ impl Core {
         if let Some(root) = mount.location.uri.strip_prefix(CACHE_PREFIX) {
             return Ok(self.open_cache(dataset, root.parse()?));
         }
-        let share = || self.env.share.clone();
+        let sharing = || self.env.share.clone();
         let is_engine = mount.location.uri == ENGINE_URI;
         if is_engine && self.env.caches {
             let engine = EngineBackend { engines: self.env.engines.clone(), uid: dataset.uid.clone() };
             return Ok(OpenMount { path: mount.path.clone(), backend: Arc::new(ReadOnly(engine)) });
         }
+        if is_engine {
+            let backend = ExportedBackend::engine(sharing(), &dataset.uid);
+            return Ok(OpenMount { path: mount.path.clone(), backend: Arc::new(ReadOnly(backend)) });
+        }
         let backend = match Uri::parse(&mount.location.uri) {
-            _ if is_engine => ExportedBackend::engine(share(), &dataset.uid),
             Ok(uri) if uri.is_claim() => {
-                ExportedBackend::claim(share(), &dataset.namespace, &uri).selecting(&mount.location)?
+                ExportedBackend::claim(sharing(), &dataset.namespace, &uri).selecting(&mount.location)?
             }
             Ok(uri) if uri.is_folder() && !self.env.caches => {
-                ExportedBackend::folder(share(), dataset, &uri).selecting(&mount.location)?
+                ExportedBackend::folder(sharing(), dataset, &uri).selecting(&mount.location)?
             }
             _ => {
                 let mut mount = mount.clone();
@@ -112,10 +115,10 @@ impl Core {
             return Ok(Vec::new());
         }
         let check = check.clone();
-        let found = fluvial_runtime::spawn_blocking(move || {
+        let identification = fluvial_runtime::spawn_blocking(move || {
             uris.iter().map(|uri| identify_checked(&check, uri)).collect::<Result<Vec<_>, _>>()
         });
-        found.await.map_err(|_| WorkError::Cancelled)?.map_err(|message| {
+        identification.await.map_err(|_| WorkError::Cancelled)?.map_err(|message| {
             WorkError::Problem(Problem { reason: Reason::SourceUnreadable, message, retrying: false })
         })
     }

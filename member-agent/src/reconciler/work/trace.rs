@@ -52,7 +52,7 @@ pub(super) fn reported(report: &Report) {
         Report::Restore(restore) => &restore.copy,
         _ => return,
     };
-    let name = match copy.phase {
+    let stage_name = match copy.phase {
         MigratePhase::Planning => Some("list and compare"),
         MigratePhase::Copying => Some("transfer"),
         MigratePhase::Verifying => Some("verify"),
@@ -60,13 +60,13 @@ pub(super) fn reported(report: &Report) {
     };
     let _ = ATTEMPT.try_with(|attempt| {
         let attempt = &mut *attempt.locked();
-        if let Some(ended) = attempt.stage.take_if(|stage| Some(stage.name.as_str()) != name) {
-            ended.end(Timestamp::now(), None);
+        if let Some(ended_stage) = attempt.stage.take_if(|stage| Some(stage.name.as_str()) != stage_name) {
+            ended_stage.end(Timestamp::now(), None);
         }
-        if let Some(name) = name
+        if let Some(stage_name) = stage_name
             && attempt.stage.is_none()
         {
-            attempt.stage = Some(Span { parent: Some(attempt.span.id), ..attempt.span.trace.span(name) });
+            attempt.stage = Some(Span { parent: Some(attempt.span.id), ..attempt.span.trace.span(stage_name) });
         }
         // Keep the assignment's id, which is the first attribute, and replace the progress.
         attempt.span.attributes.truncate(1);

@@ -72,7 +72,7 @@ impl CacheTasks {
         work: &CacheWork,
         secrets: &Secrets,
     ) -> Result<Report, WorkError> {
-        let (request, others) = Box::pin(self.prepare_cache(generation, work, secrets)).await?;
+        let (request, other_versions) = Box::pin(self.prepare_cache(generation, work, secrets)).await?;
         if let Some(kubernetes) = &self.core.env.kubernetes
             && work.served_by_fluid
         {
@@ -90,7 +90,11 @@ impl CacheTasks {
             // filling.
             let mut status = self.cache_status(uid).await?.unwrap_or_default();
             for version in &mut status.versions {
-                if work.versions.iter().any(|placed| placed.root == version.root && !placed.on_demand) {
+                if work
+                    .versions
+                    .iter()
+                    .any(|pinned_version| pinned_version.root == version.root && !pinned_version.on_demand)
+                {
                     version.phase = CachePhase::Filling;
                 }
             }
@@ -98,32 +102,33 @@ impl CacheTasks {
             return Ok(Report::Cache(CacheReport { phase, nodes: Vec::new(), ..status }));
         }
         // A damaged file is removed from the cache, which then has to be filled again.
-        let mut damage = self.engine.damage();
+        let mut damage_counts = self.engine.damage();
         loop {
-            let damage_count = damage.borrow_and_update().get(uid).copied();
-            let damaged = async { damage.wait_for(|counts| counts.get(uid).copied() != damage_count).await.is_ok() };
+            let damage_count = damage_counts.borrow_and_update().get(uid).copied();
+            let new_damage =
+                async { damage_counts.wait_for(|counts| counts.get(uid).copied() != damage_count).await.is_ok() };
             tokio::select! {
-                ended = Box::pin(self.fill(id, generation, work, &request, others.clone())) => return ended,
-                true = damaged => {}
+                result = Box::pin(self.fill(id, generation, work, &request, other_versions.clone())) => return result,
+                true = new_damage => {}
             }
         }
     }
 
     /// Fills a cache and publishes its progress, and then monitors it until cancelled. Returns only if filling fails or
-    /// the files do not fit. `others` are the requests for additional pinned versions.
+    /// the files do not fit. `other_versions` are the additional pinned versions.
     async fn fill(
         &self,
         id: &str,
         generation: u64,
         work: &CacheWork,
         request: &CacheRequest,
-        mut others: Vec<CacheRequest>,
+        mut other_versions: Vec<CacheRequest>,
     ) -> Result<Report, WorkError> {
         let uid = &work.dataset.uid;
         let load = async {
-            self.fill_versions(&mut others).await?;
+            self.fill_versions(&mut other_versions).await?;
             let _permit = self.load_permits.acquire().await.map_err(|_| WorkError::Cancelled)?;
-            self.engine.load(request).await.map(|loaded| (loaded, others)).map_err(WorkError::from)
+            self.engine.load(request).await.map(|load_result| (load_result, other_versions)).map_err(WorkError::from)
         };
         tokio::pin!(load);
         // After a failure, report progress only once more bytes are cached than before, so that the hub keeps showing
@@ -134,9 +139,9 @@ impl CacheTasks {
             None
         };
         let mut tick = ticker();
-        let (loaded, unfilled) = loop {
+        let (load_result, unfilled_versions) = loop {
             tokio::select! {
-                loaded = &mut load => break loaded?,
+                load_result = &mut load => break load_result?,
                 _ = tick.tick() => {
                     let (status, pause) = self.status_and_pause(uid).await?;
                     if bytes_at_failure != Some(status.cached_bytes) {
@@ -147,7 +152,7 @@ impl CacheTasks {
             }
         };
         let status = self.cache_status(uid).await?.unwrap_or_default();
-        if let Some(problem) = lack_of_space(loaded) {
+        if let Some(problem) = lack_of_space(load_result) {
             return Ok(Report::Cache(CacheReport { problem: Some(problem), ..status }));
         }
         self.core.publish(id, generation, Report::Cache(status.clone())).await?;
@@ -157,7 +162,7 @@ impl CacheTasks {
         }
         // The cache does not hold the whole dataset, so reads and loads can still add to it.
         let follow = Box::pin(self.follow(id, generation, work, status));
-        tokio::try_join!(follow, Box::pin(self.retry_versions(unfilled))).map(|(report, ())| report)
+        tokio::try_join!(follow, Box::pin(self.retry_versions(unfilled_versions))).map(|(report, ())| report)
     }
 
     /// Whether the last report of this generation says that the cache has failed.
@@ -229,8 +234,8 @@ impl CacheTasks {
             let cached_bytes = media.map(|medium| medium.cached_bytes).fold(0, u64::saturating_add);
             // Keep the data if this node is a worker for the dataset or mounts it. The worker check scans all nodes, so
             // it is skipped when nothing is cached.
-            let is_kept = cached_bytes == 0 || self.workers.is_local_worker(uid) || self.mounts.show(uid);
-            unneeded_since = if is_kept { None } else { unneeded_since.or_else(|| Some(Instant::now())) };
+            let keeps_data = cached_bytes == 0 || self.workers.is_local_worker(uid) || self.mounts.show(uid);
+            unneeded_since = if keeps_data { None } else { unneeded_since.or_else(|| Some(Instant::now())) };
             let should_evict = unneeded_since.is_some_and(|since| since.elapsed() > GIVE_UP_AFTER);
             let max_bytes = if should_evict { Some(0) } else { work.quota_bytes };
             if let Some(max_bytes) = max_bytes.filter(|max_bytes| cached_bytes > *max_bytes) {

@@ -27,27 +27,28 @@ impl CopyTasks {
         id: &str,
         generation: u64,
         work: &ServeWork,
-        served: &ServedCache,
+        served_cache: &ServedCache,
         secrets: &Secrets,
     ) -> Result<Report, WorkError> {
         let core = &self.core;
-        let sources = match core.pulled(served.root.as_deref()).await? {
+        let sources = match core.pulled(served_cache.root.as_deref()).await? {
             Some(root) => vec![core.open_cache(&work.dataset, root)],
             None => core.open(&work.dataset, &locate::mounts(&work.sources, secrets, &core.env.transfer)?)?,
         };
         let backends = sources.iter().map(|source| source.backend.clone()).collect();
-        let _served = self.relays.serve(&work.operation, &work.peer, backends);
+        let _serving_guard = self.relays.serve(&work.operation, &work.peer, backends);
         // Keep dialling the reading cluster, in case it cannot dial this one. Caches that share connections share this
         // task.
-        let Ok(_connecting) = self.connecting.get(&work.peer, &served.connections, || {
+        let Ok(_dial_task) = self.connecting.get(&work.peer, &served_cache.connections, || {
             let dialler = self.dialler.for_other_clusters();
             let handler = self.handler.clone();
-            let name = served.connections.clone();
+            let connections_name = served_cache.connections.clone();
             let ServeWork { peer, peer_address, through_hub, .. } = work.clone();
-            let connecting = async move {
-                listener::dial_for_reader(&dialler, &handler, &peer, &peer_address, through_hub, &name).await;
+            let dial_reader = async move {
+                listener::dial_for_reader(&dialler, &handler, &peer, &peer_address, through_hub, &connections_name)
+                    .await;
             };
-            Ok::<_, Infallible>(Arc::new(AbortOnDropHandle::new(fluvial_runtime::spawn(connecting))))
+            Ok::<_, Infallible>(Arc::new(AbortOnDropHandle::new(fluvial_runtime::spawn(dial_reader))))
         });
         // Report each failure until the sources can be read.
         let mut backoff = Backoff::new(FIRST_PROBE_DELAY, MAX_PROBE_DELAY);

@@ -50,7 +50,7 @@ impl CacheTasks {
         work: &CacheWork,
         secrets: &Secrets,
     ) -> Result<(CacheRequest, Vec<CacheRequest>), WorkError> {
-        let current = PinnedVersion {
+        let current_version = PinnedVersion {
             root: work.root.clone(),
             sources: work.sources.clone(),
             sources_may_change: work.sources_may_change,
@@ -62,60 +62,70 @@ impl CacheTasks {
             ..PinnedVersion::default()
         };
         // The main version is the current one, or the first pinned one if only pinned versions are cached.
-        let (first, rest) = match work.versions.split_first() {
+        let (main_version, other_versions) = match work.versions.split_first() {
             Some(split) if work.only_pinned => split,
-            _ => (&current, work.versions.as_slice()),
+            _ => (&current_version, work.versions.as_slice()),
         };
         // Start the relays, and the probes that tell the hub which sources are reachable.
-        let places = std::iter::once(first).chain(rest).filter_map(|version| self.to_probe(work, version, secrets));
-        self.routes.start(generation, work, BTreeMap::from_iter(places.chain(self.write_probe(work, secrets))))?;
+        let places_to_probe = std::iter::once(main_version)
+            .chain(other_versions)
+            .filter_map(|version| self.to_probe(work, version, secrets));
+        self.routes.start(
+            generation,
+            work,
+            BTreeMap::from_iter(places_to_probe.chain(self.write_probe(work, secrets))),
+        )?;
         // If a source may no longer use the agent's cloud identity, the engine must close the sources that it has open.
         // So prepare the version without sources first, and return the error at the end.
-        let refusal = first.sources.iter().find_map(|source| source.identity_refusal(Access::Read));
-        let sources = if refusal.is_some() { Vec::new() } else { self.backends(work, first, secrets)? };
-        let fallbacks = if refusal.is_some() { Vec::new() } else { self.fallbacks(work, first, secrets) };
-        let main = CacheRequest { fallbacks, ..self.cache_request(work, first, sources)? };
-        let mut others = Vec::new();
+        let refusal = main_version.sources.iter().find_map(|source| source.identity_refusal(Access::Read));
+        let sources = if refusal.is_some() { Vec::new() } else { self.backends(work, main_version, secrets)? };
+        let fallbacks = if refusal.is_some() { Vec::new() } else { self.fallbacks(work, main_version, secrets) };
+        let main_request = CacheRequest { fallbacks, ..self.cache_request(work, main_version, sources)? };
+        let mut other_requests = Vec::new();
         let mut problems = HashMap::new();
-        for version in rest {
+        for version in other_versions {
             // A pinned version that equals the main one shares its backends. The engine distinguishes sources by their
             // backends, and would otherwise use a source as a fallback for itself.
-            let is_same = (!version.sources.is_empty() || version.relayed.is_some())
-                && (&version.root, &version.sources, &version.relayed) == (&first.root, &first.sources, &first.relayed);
-            let opened = if is_same { Ok(main.sources.clone()) } else { self.backends(work, version, secrets) };
+            let has_sources = !version.sources.is_empty() || version.relayed.is_some();
+            let is_same_as_main = has_sources
+                && (&version.root, &version.sources, &version.relayed)
+                    == (&main_version.root, &main_version.sources, &main_version.relayed);
+            let opened_sources =
+                if is_same_as_main { Ok(main_request.sources.clone()) } else { self.backends(work, version, secrets) };
             // A pinned version whose sources cannot be opened must not fail the others, so its problem is only noted.
-            let sources = match opened {
+            let sources = match opened_sources {
                 Err(WorkError::Problem(problem)) => {
                     problems.insert(version.root.clone(), problem);
                     Vec::new()
                 }
-                opened => opened?,
+                opened_sources => opened_sources?,
             };
-            let fallbacks = if is_same { main.fallbacks.clone() } else { self.fallbacks(work, version, secrets) };
-            others.push(CacheRequest { fallbacks, ..self.cache_request(work, version, sources)? });
+            let fallbacks =
+                if is_same_as_main { main_request.fallbacks.clone() } else { self.fallbacks(work, version, secrets) };
+            other_requests.push(CacheRequest { fallbacks, ..self.cache_request(work, version, sources)? });
         }
         self.workers.set_desired(work);
-        let mounted = self.volumes.fixed_roots(work);
+        let mounted_roots = self.volumes.fixed_roots(work);
         // The manifests are usually here already, so they are fetched from the hub only if the engine misses a block.
-        match self.engine.prepare_versions(&main, &others, &mounted).await {
+        match self.engine.prepare_versions(&main_request, &other_requests, &mounted_roots).await {
             Err(error) if report::lacks_blocks(&error) => {
-                for request in others.iter().chain([&main]) {
+                for request in other_requests.iter().chain([&main_request]) {
                     blocks::pull(&self.core.link, &self.core.blocks, request.root).await?;
                 }
-                self.engine.prepare_versions(&main, &others, &mounted).await?;
+                self.engine.prepare_versions(&main_request, &other_requests, &mounted_roots).await?;
             }
             prepared => prepared?,
         }
         // Only versions that are prefetched, differ from the main one and have readable sources remain to be filled.
-        others.retain(|other| {
-            !other.on_demand && other.root != main.root && !problems.contains_key(&other.root.to_string())
+        other_requests.retain(|other| {
+            !other.on_demand && other.root != main_request.root && !problems.contains_key(&other.root.to_string())
         });
         self.version_problems().insert(work.dataset.uid.clone(), problems);
         match refusal {
             Some(message) => {
                 Err(WorkError::Problem(Problem { reason: Reason::IdentityNotLent, message, retrying: false }))
             }
-            None => Ok((main, others)),
+            None => Ok((main_request, other_requests)),
         }
     }
 
@@ -171,24 +181,24 @@ impl CacheTasks {
     /// Opens the alternative sources that a version is read from if its own fail. An alternative that this agent cannot
     /// open is logged and left out.
     fn fallbacks(&self, work: &CacheWork, version: &PinnedVersion, secrets: &Secrets) -> Vec<Fallback> {
-        let open = |sources: &[Endpoint]| -> Result<Vec<OpenMount>, WorkError> {
-            let alone = Work::Cache(CacheWork { sources: sources.to_vec(), ..CacheWork::default() });
-            match folders::refused(&alone, self.core.env.folder.as_deref(), self.core.env.caches) {
+        let open_sources = |sources: &[Endpoint]| -> Result<Vec<OpenMount>, WorkError> {
+            let work_with_these_sources = Work::Cache(CacheWork { sources: sources.to_vec(), ..CacheWork::default() });
+            match folders::refused(&work_with_these_sources, self.core.env.folder.as_deref(), self.core.env.caches) {
                 Some(problem) => Err(WorkError::Problem(problem)),
                 None => self.core.open(&work.dataset, &locate::mounts(sources, secrets, &self.core.env.transfer)?),
             }
         };
-        let mut opened = Vec::new();
+        let mut opened_fallbacks = Vec::new();
         for fallback in &version.fallbacks {
-            match open(&fallback.sources) {
-                Ok(sources) => opened.push(Fallback { sources, may_change: fallback.may_change }),
+            match open_sources(&fallback.sources) {
+                Ok(sources) => opened_fallbacks.push(Fallback { sources, may_change: fallback.may_change }),
                 Err(WorkError::Problem(problem)) => {
                     tracing::warn!(dataset = work.dataset.name, "a fallback is left out: {}", problem.message);
                 }
                 Err(WorkError::Cancelled) => {}
             }
         }
-        opened
+        opened_fallbacks
     }
 
     /// Builds the engine's request for one version, without fallbacks. Prefetching is turned off if this machine does
@@ -220,8 +230,8 @@ impl CacheTasks {
                 Err(WorkError::Problem(problem)) => Some(problem),
                 loaded => lack_of_space(loaded?),
             };
-            let mut all = self.version_problems();
-            let problems = all.entry(request.dataset.uid.clone()).or_default();
+            let mut problems_by_dataset = self.version_problems();
+            let problems = problems_by_dataset.entry(request.dataset.uid.clone()).or_default();
             let root = request.root.to_string();
             problems.remove(&root);
             if let Some(problem) = problem {

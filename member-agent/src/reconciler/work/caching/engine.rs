@@ -54,8 +54,8 @@ impl EngineTasks {
         secrets: &Secrets,
     ) -> Result<Report, WorkError> {
         // Two loops run side by side: `supervise` keeps this node's components running and sends their state through
-        // this channel, and `report` publishes it. Either ends only with an error.
-        let (own, mut changes) = watch::channel(None);
+        // this channel, and `publish_reports` publishes it. Either ends only with an error.
+        let (node_state_sender, mut node_state) = watch::channel(None);
         // Adding zero makes the engine's metric appear before the first restart.
         self.core.env.engines.count_restarts(&work.engine, 0);
         let supervise = async {
@@ -66,26 +66,26 @@ impl EngineTasks {
             let supervisor = Supervisor::new(&env.engines, &env.node, work, &secrets.0, env.folder.as_deref());
             let mut supervisor = supervisor.map_err(|why| WorkError::Problem(not_ready(why)))?;
             loop {
-                own.send_replace(Some(Box::pin(supervisor.reconcile()).await));
+                node_state_sender.send_replace(Some(Box::pin(supervisor.reconcile()).await));
                 supervisor.wait().await;
             }
         };
-        let report = async {
-            let mut last = None;
-            let mut last_seen = HashMap::new();
+        let publish_reports = async {
+            let mut last_report = None;
+            let mut absent_since = HashMap::new();
             let mut topology = self.last_topology(id, work);
             let mut history = PodHistory::default();
             let secret_values: Vec<&str> = secrets.0.values().map(String::as_str).collect();
             if self.core.env.caches {
                 // Wait for this node's first state, so that the first report includes it. This cannot fail, because the
                 // sender outlives this future.
-                let _ = changes.changed().await;
+                let _ = node_state.changed().await;
             }
             loop {
-                let nodes = changes.borrow_and_update().clone().into_iter().collect();
+                let nodes = node_state.borrow_and_update().clone().into_iter().collect();
                 let mut report = EngineReport { engine: work.engine.clone(), topology, nodes, problem: None };
                 if self.core.env.is_cluster_agent {
-                    self.coordinate(id, work, &mut report, &mut last_seen);
+                    self.coordinate(id, work, &mut report, &mut absent_since);
                     if let Some(pods) = self.engine_pods() {
                         let restarts = Box::pin(pods.reconcile(work, &secret_values, &mut report, &mut history)).await;
                         self.core.env.engines.count_restarts(&work.engine, restarts);
@@ -94,20 +94,20 @@ impl EngineTasks {
                     report.nodes.retain(|node| !node.components.is_empty() || is_worker(node.node.clone()));
                 }
                 topology = report.topology.clone();
-                if last.as_ref() != Some(&report) {
+                if last_report.as_ref() != Some(&report) {
                     self.core.publish(id, generation, Report::Engine(report.clone())).await?;
-                    last = Some(report);
+                    last_report = Some(report);
                 }
                 tokio::select! {
-                    _ = changes.changed() => {}
+                    _ = node_state.changed() => {}
                     // The other nodes' reports do not wake this loop, so the cluster's agent polls them.
                     () = tokio::time::sleep(MERGE_INTERVAL), if self.core.env.is_cluster_agent => {}
                 }
             }
         };
         tokio::select! {
-            failed = supervise => failed,
-            failed = report => failed,
+            failure = supervise => failure,
+            failure = publish_reports => failure,
         }
     }
 
@@ -135,32 +135,33 @@ impl EngineTasks {
         }
     }
 
-    /// Adds the reports of the other nodes to `report`, and chooses the engine's workers. `last_seen` records since
+    /// Adds the reports of the other nodes to `report`, and chooses the engine's workers. `absent_since` records since
     /// when each disconnected worker has been absent.
     fn coordinate(
         &self,
         id: &str,
         work: &EngineWork,
         report: &mut EngineReport,
-        last_seen: &mut HashMap<String, Instant>,
+        absent_since: &mut HashMap<String, Instant>,
     ) {
         report.nodes.extend(self.core.env.nodes.engine_reports(id));
-        let find = |name: &str| report.nodes.iter().find(|node| node.node == name);
-        let mut ranked = self.workers.ranked(&work.dataset.uid, WorkerRequirements::on(work.worker_nodes.as_ref()));
+        let report_of = |name: &str| report.nodes.iter().find(|node| node.node == name);
+        let mut ranked_nodes =
+            self.workers.ranked(&work.dataset.uid, WorkerRequirements::on(work.worker_nodes.as_ref()));
         // Prefer the cluster agent's machine as the first worker, because scans and migrations run there.
-        ranked.sort_by_key(|node| !node.is_cluster_agent);
-        let eligible: Vec<String> =
-            ranked.into_iter().map(|node| node.name).filter(|name| find(name).is_some()).collect();
+        ranked_nodes.sort_by_key(|node| !node.is_cluster_agent);
+        let eligible_names: Vec<String> =
+            ranked_nodes.into_iter().map(|node| node.name).filter(|name| report_of(name).is_some()).collect();
         // A disconnected worker keeps its role for `WORKER_GRACE`, in case it returns.
         let mut topology = report.topology.clone().unwrap_or_default();
-        last_seen.retain(|name, _| find(name).is_none() && topology.workers.contains(name));
-        for absent in topology.workers.iter().filter(|name| find(name).is_none()) {
-            last_seen.entry(absent.clone()).or_insert_with(Instant::now);
+        absent_since.retain(|name, _| report_of(name).is_none() && topology.workers.contains(name));
+        for absent_worker in topology.workers.iter().filter(|name| report_of(name).is_none()) {
+            absent_since.entry(absent_worker.clone()).or_insert_with(Instant::now);
         }
-        let may_return = |name: &str| last_seen.get(name).is_some_and(|at| at.elapsed() < WORKER_GRACE);
-        topology.workers = topology.next_workers(&eligible, may_return, work.replicas() as usize);
+        let may_return = |name: &str| absent_since.get(name).is_some_and(|since| since.elapsed() < WORKER_GRACE);
+        topology.workers = topology.next_workers(&eligible_names, may_return, work.replicas() as usize);
         // The first worker is the engine's master.
-        if let Some(NodeReport { host, port, .. }) = topology.workers.first().and_then(|master| find(master)) {
+        if let Some(NodeReport { host, port, .. }) = topology.workers.first().and_then(|master| report_of(master)) {
             topology.master_host = host.clone();
             topology.master_port = *port;
         }

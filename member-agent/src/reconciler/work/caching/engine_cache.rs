@@ -37,30 +37,33 @@ impl CacheTasks {
     ) -> Result<Report, WorkError> {
         let uid = &work.dataset.uid;
         let totals = self.engine.status(uid).await?.unwrap_or_default();
-        let node = self.engine.usage().await?.into_iter().next().unwrap_or_default();
+        let node_usage = self.engine.usage().await?.into_iter().next().unwrap_or_default();
         let has_objects = engines::holds_objects(&external.engine);
         let is_worker = external.workers.contains(&self.core.env.node);
         // An on-demand cache and an engine that holds objects load nothing. A node that is not among the chosen workers
         // has no part to load, and so is ready immediately.
-        let (mut phase, mut problem) = match (work.on_demand || has_objects, is_worker || external.workers.is_empty()) {
-            (true, _) => (CachePhase::OnDemand, None),
-            (false, true) => (CachePhase::Filling, None),
-            (false, false) => (CachePhase::Ready, None),
+        let mut phase = if work.on_demand || has_objects {
+            CachePhase::OnDemand
+        } else if is_worker || external.workers.is_empty() {
+            CachePhase::Filling
+        } else {
+            CachePhase::Ready
         };
+        let mut problem = None;
         let progress = watch::Sender::default();
         // The load does not start before it is polled, which the `select!` below does only on a worker that is filling.
         let mut load = Box::pin(self.load_engine(uid, external, paths, &progress));
-        let mut state = self.core.env.engines.watch(uid);
-        let mut last = None;
+        let mut engine_state = self.core.env.engines.watch(uid);
+        let mut last_report = None;
         loop {
             // Publish a report whenever the usage or the phase has changed.
-            let usage = state.borrow_and_update().usage.clone();
+            let usage = engine_state.borrow_and_update().usage.clone();
             let medium = if has_objects { "MEM" } else { "SSD" }.to_owned();
             let nodes = usage.iter().map(|usage| {
                 let cached_bytes = usage.cached_bytes;
                 let capacity_bytes = usage.capacity_bytes;
                 let media = vec![MediumUsage { medium: medium.clone(), cached_bytes, capacity_bytes }];
-                fluvial_model::kinds::NodeUsage { media, ..node.clone() }
+                fluvial_model::kinds::NodeUsage { media, ..node_usage.clone() }
             });
             let cached_bytes = usage.as_ref().map_or(0, |usage| usage.cached_bytes);
             // Engines report cached bytes, not files. So the number of cached files is known only when everything is
@@ -75,9 +78,9 @@ impl CacheTasks {
                 problem: problem.clone(),
                 ..totals.clone()
             };
-            if last.as_ref() != Some(&report) {
+            if last_report.as_ref() != Some(&report) {
                 self.core.publish(id, generation, Report::Cache(report.clone())).await?;
-                last = Some(report);
+                last_report = Some(report);
             }
             tokio::select! {
                 loaded = &mut load, if is_worker && phase == CachePhase::Filling => {
@@ -85,7 +88,7 @@ impl CacheTasks {
                     problem = loaded?.without_space.map(no_space);
                     phase = if problem.is_some() { CachePhase::Partial } else { CachePhase::Ready };
                 }
-                changed = state.changed() => changed.map_err(|_| WorkError::Cancelled)?,
+                changed = engine_state.changed() => changed.map_err(|_| WorkError::Cancelled)?,
             }
         }
     }
@@ -114,24 +117,24 @@ impl CacheTasks {
         };
         let prefetch = Prefetch { serving: &serving, paths, share, shares };
         prefetch.run(Pass::Count, progress).await?;
-        let needed = progress.borrow().bytes_total;
-        let capacity = attachment.state.borrow().usage.as_ref().map_or(0, |usage| usage.capacity_bytes);
+        let needed_bytes = progress.borrow().bytes_total;
+        let capacity_bytes = attachment.state.borrow().usage.as_ref().map_or(0, |usage| usage.capacity_bytes);
         // Stop if the cache is too small. A capacity of zero is unknown, and does not count as too small.
-        if capacity > 0 && capacity < needed {
-            let [needed, capacity] = [needed, capacity].map(human_bytes);
+        if capacity_bytes > 0 && capacity_bytes < needed_bytes {
+            let [needed, capacity] = [needed_bytes, capacity_bytes].map(human_bytes);
             let message = format!("a worker would cache {needed}, but the runtime's tieredstore gives it {capacity}");
             return Ok(PrefetchProgress { without_space: Some(message), ..progress.borrow().clone() });
         }
         // Only the first pass counts towards the progress.
-        let uncounted = watch::Sender::default();
-        let read = |pass| prefetch.run(Pass::Read, if pass == 0 { progress } else { &uncounted });
+        let ignored_progress = watch::Sender::default();
+        let read_pass = |pass| prefetch.run(Pass::Read, if pass == 0 { progress } else { &ignored_progress });
         // With several workers, another worker may cache some of what this one reads, so no minimum can be expected
         // here.
-        let expected = if shares > 1 { 0 } else { needed };
-        let Some(cached) = read_until_cached(&mut attachment.state, expected, read).await? else {
+        let expected_bytes = if shares > 1 { 0 } else { needed_bytes };
+        let Some(cached_bytes) = read_until_cached(&mut attachment.state, expected_bytes, read_pass).await? else {
             return Ok(progress.borrow().clone());
         };
-        let [cached, needed] = [cached, needed].map(human_bytes);
+        let [cached, needed] = [cached_bytes, needed_bytes].map(human_bytes);
         let message = format!(
             "{} keeps only {cached} of the {needed} that were read: its disk is nearly full, or files are sparse",
             external.engine
@@ -149,19 +152,21 @@ async fn read_until_cached<E, F: Future<Output = Result<(), E>>>(
     needed: u64,
     read: impl Fn(usize) -> F,
 ) -> Result<Option<u64>, E> {
-    let cached = |state: &State| state.usage.as_ref().map_or(needed, |usage| usage.cached_bytes);
-    let mut before = None;
+    let cached_bytes_of = |state: &State| state.usage.as_ref().map_or(needed, |usage| usage.cached_bytes);
+    let mut latest_bytes = None;
     for pass in 0..MAX_READ_PASSES {
         read(pass).await?;
-        if tokio::time::timeout(SETTLE_TIMEOUT, state.wait_for(|state| cached(state) >= needed)).await.is_ok() {
+        if tokio::time::timeout(SETTLE_TIMEOUT, state.wait_for(|state| cached_bytes_of(state) >= needed)).await.is_ok()
+        {
             return Ok(None);
         }
-        let now = cached(&state.borrow());
-        if before.replace(now).is_some_and(|before| now <= before) {
+        let cached_bytes = cached_bytes_of(&state.borrow());
+        let previous_bytes = latest_bytes.replace(cached_bytes);
+        if previous_bytes.is_some_and(|previous_bytes| cached_bytes <= previous_bytes) {
             break;
         }
     }
-    Ok(before)
+    Ok(latest_bytes)
 }
 
 #[cfg(test)]

@@ -25,55 +25,56 @@ impl MountTasks {
         let directory = self.mount_point(work).await?;
         // A job runs as an unprivileged user, so its mount is opened to all users. Nobody but the job can reach that
         // mount.
-        let for_all = mounts::is_job_mount(&work.directory).await?;
+        let is_open_to_all = mounts::is_job_mount(&work.directory).await?;
         self.restore_placeholder(id, work).await?;
         let source = mounts::source(&work.dataset, &work.mount);
         let read_only = !work.read_only_paths.is_empty();
         let mut attachment = engines.attach(uid);
-        let mut current = None;
-        let mut mount = None;
-        let mut last = None;
+        let mut applied_serving = None;
+        let mut mount_state = None;
+        let mut last_report = None;
         loop {
             let serving = attachment.state.borrow_and_update().serving.clone();
             // When the engine starts serving, or serves in a new way, point the directory at its socket or its mount.
-            if let Some(serving) = serving.as_ref().ok().filter(|serving| current.as_ref() != Some(*serving)) {
+            if let Some(serving) = serving.as_ref().ok().filter(|serving| applied_serving.as_ref() != Some(*serving)) {
                 if serving.access == Access::Socket {
-                    let failed = |source| mounts::Error::Directory { directory: work.directory.clone(), source };
+                    let directory_error =
+                        |source| mounts::Error::Directory { directory: work.directory.clone(), source };
                     self.mounts.cover(&work.mount, &directory, &source).await?;
-                    placeholder::take_over(&directory, &source).map_err(failed)?;
-                    engines.bind_socket(uid, &directory).map_err(failed)?;
+                    placeholder::take_over(&directory, &source).map_err(directory_error)?;
+                    engines.bind_socket(uid, &directory).map_err(directory_error)?;
                 } else {
                     let targets = vec![serving.write_target(read_only)];
                     let staging = self.mounts.staging(&work.mount);
-                    mount = Some(self.mounts.set_desired(&DesiredMount {
+                    mount_state = Some(self.mounts.set_desired(&DesiredMount {
                         volume: None,
                         id: work.mount.clone(),
                         uid: uid.clone(),
                         source: source.clone(),
                         directory: directory.clone(),
-                        content: MountContent::WriteTargets { targets, staging, for_all },
+                        content: MountContent::WriteTargets { targets, staging, for_all: is_open_to_all },
                         has_placeholder: mounts::needs_placeholder(&directory),
                         consumer: Consumer::new(&work.dataset, &work.reader),
                     }));
                 }
-                current = Some(serving.clone());
+                applied_serving = Some(serving.clone());
             }
             // Publish the status if it has changed. An engine that serves a socket has no mount process to ask.
-            let mut report = match &mut mount {
+            let mut report = match &mut mount_state {
                 Some(state) => {
                     MountReport { writable: !read_only, ..report::mount(&work.root, &state.borrow_and_update()) }
                 }
-                None => MountReport { mounted: current.is_some(), writable: true, ..MountReport::default() },
+                None => MountReport { mounted: applied_serving.is_some(), writable: true, ..MountReport::default() },
             };
             report.problem = serving.err().map(not_ready).or(report.problem);
-            if last.as_ref() != Some(&report) {
+            if last_report.as_ref() != Some(&report) {
                 self.core.publish(id, generation, Report::Mount(report.clone())).await?;
-                last = Some(report);
+                last_report = Some(report);
             }
             // Wait for a change of the engine, or of the mount if there is one.
             let changed = tokio::select! {
                 changed = attachment.state.changed() => changed,
-                Some(changed) = async { Some(mount.as_mut()?.changed().await) } => changed,
+                Some(changed) = async { Some(mount_state.as_mut()?.changed().await) } => changed,
             };
             changed.map_err(|_| WorkError::Cancelled)?;
         }

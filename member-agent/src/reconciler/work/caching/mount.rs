@@ -86,14 +86,14 @@ impl MountTasks {
             blocks::pull(&self.core.link, &self.core.blocks, root).await?;
             // A job's unprivileged user must be able to enter the mount, so the top directory's own mode is not
             // applied. Nobody but the job can reach that mount.
-            let for_job = work.top_mode.is_some() && mounts::is_job_mount(&work.directory).await?;
+            let is_for_job = work.top_mode.is_some() && mounts::is_job_mount(&work.directory).await?;
             match self.mounts.shown(&work.mount) {
                 // Keep a pinned version exactly as it is shown: even a new mode of the top directory would replace all
                 // inodes.
                 Some(MountContent::Version(shown)) if work.pinned && shown.root == root => MountContent::Version(shown),
                 _ => MountContent::Version(ShownVersion {
                     root,
-                    top_mode: if for_job { None } else { work.top_mode },
+                    top_mode: if is_for_job { None } else { work.top_mode },
                     owner: work.owner,
                 }),
             }
@@ -105,12 +105,12 @@ impl MountTasks {
             }
             // The job's unprivileged user must be able to use the mount. A folder's own permissions decide that, but a
             // bucket has none, so its mount is opened to all users.
-            let has_owners = work.write_targets.iter().any(|target| target.uri.is_folder());
-            let for_all = !has_owners && mounts::is_job_mount(&work.directory).await?;
-            MountContent::WriteTargets { targets, staging: self.mounts.staging(&work.mount), for_all }
+            let has_folder_target = work.write_targets.iter().any(|target| target.uri.is_folder());
+            let is_open_to_all = !has_folder_target && mounts::is_job_mount(&work.directory).await?;
+            MountContent::WriteTargets { targets, staging: self.mounts.staging(&work.mount), for_all: is_open_to_all }
         };
         // Hand the mount to its supervisor, and publish every change of its state.
-        let desired = DesiredMount {
+        let desired_mount = DesiredMount {
             volume: None,
             id: work.mount.clone(),
             uid: work.dataset.uid.clone(),
@@ -120,11 +120,11 @@ impl MountTasks {
             has_placeholder: mounts::needs_placeholder(Path::new(&work.directory)),
             consumer: Consumer::new(&work.dataset, &work.reader),
         };
-        let mut state = self.mounts.set_desired(&desired);
+        let mut mount_state = self.mounts.set_desired(&desired_mount);
         loop {
-            let now = state.borrow_and_update().clone();
-            self.core.publish(id, generation, Report::Mount(report::mount(&work.root, &now))).await?;
-            if state.changed().await.is_err() {
+            let current_state = mount_state.borrow_and_update().clone();
+            self.core.publish(id, generation, Report::Mount(report::mount(&work.root, &current_state))).await?;
+            if mount_state.changed().await.is_err() {
                 return Err(WorkError::Cancelled);
             }
         }
@@ -168,24 +168,24 @@ impl MountTasks {
         work: &MountWork,
     ) -> Result<Report, WorkError> {
         let nodes = &self.core.env.nodes;
-        let mut changed = nodes.changed();
+        let mut node_changes = nodes.changed();
         loop {
-            changed.borrow_and_update();
-            let away = || {
+            node_changes.borrow_and_update();
+            let disconnected_report = || {
                 let message = format!("node \"{}\" has no session with its cluster's agent", work.node);
                 let problem = Problem { reason: Reason::NodeAway, message, retrying: true };
                 MountReport { root: work.root.clone(), problem: Some(problem), ..MountReport::default() }
             };
             let report = match nodes.last_report(&work.node, id, generation) {
-                Some(reported @ Report::Mount(_)) => reported,
+                Some(node_report @ Report::Mount(_)) => node_report,
                 _ if nodes.is_connected(&work.node) => {
                     let problem = nodes.too_old(id, |node| node == work.node);
                     Report::Mount(MountReport { root: work.root.clone(), problem, ..MountReport::default() })
                 }
-                _ => Report::Mount(away()),
+                _ => Report::Mount(disconnected_report()),
             };
             self.core.publish(id, generation, report).await?;
-            if changed.changed().await.is_err() {
+            if node_changes.changed().await.is_err() {
                 return Err(WorkError::Cancelled);
             }
         }

@@ -70,9 +70,9 @@ impl BackupTasks {
         };
         let mut saving = Box::pin(saving);
         let mut tick = ticker();
-        let saved = loop {
+        let saved_snapshot = loop {
             tokio::select! {
-                saved = &mut saving => break saved?,
+                saved_snapshot = &mut saving => break saved_snapshot?,
                 _ = tick.tick() => {
                     let progress = progress(&meter, started);
                     let report = Report::Backup(BackupReport { progress, ..BackupReport::default() });
@@ -81,26 +81,26 @@ impl BackupTasks {
             }
         };
         // Send the hub the report on single files, and describe the snapshot.
-        blocks::push_report(&self.core.link, &self.core.blocks, &saved.files).await?;
+        blocks::push_report(&self.core.link, &self.core.blocks, &saved_snapshot.files).await?;
         let store = self.core.blocks.clone();
-        let root = saved.root;
+        let root = saved_snapshot.root;
         let listed_as = fluvial_runtime::spawn_blocking(move || without_digests(root, &store)).await.ok().flatten();
-        let mut written = WrittenSnapshot {
+        let mut written_snapshot = WrittenSnapshot {
             listed_as: listed_as.map(|root| root.to_string()),
-            snapshot: snapshot_info(saved.snapshot),
-            bytes_read: saved.bytes_read,
-            files: saved.files.non_empty(),
+            snapshot: snapshot_info(saved_snapshot.snapshot),
+            bytes_read: saved_snapshot.bytes_read,
+            files: saved_snapshot.files.non_empty(),
             ..WrittenSnapshot::default()
         };
-        self.check_and_prune(work, repository, &mut written, cancel).await?;
+        self.check_and_prune(work, repository, &mut written_snapshot, cancel).await?;
         // The final progress shows everything as done.
-        let totals = report::totals(saved.totals);
+        let totals = report::totals(saved_snapshot.totals);
         let mut progress = progress(&meter, started);
         progress.files_done = totals.files;
         progress.bytes_done = totals.bytes;
         progress.files_total = totals.files;
         progress.bytes_total = totals.bytes;
-        Ok(Report::Backup(BackupReport::finished(progress, written)))
+        Ok(Report::Backup(BackupReport::finished(progress, written_snapshot)))
     }
 
     /// Checks the repository and applies retention after a backup. The snapshot is already saved, so failures only add
@@ -113,7 +113,11 @@ impl BackupTasks {
         cancel: &CancellationToken,
     ) -> Result<(), WorkError> {
         if work.check {
-            match with_repository(repository.clone(), cancel, |open| open.check(false)).await.map_err(WorkError::from) {
+            let read_data = false;
+            let check_result =
+                with_repository(repository.clone(), cancel, move |open_repository| open_repository.check(read_data))
+                    .await;
+            match check_result.map_err(WorkError::from) {
                 Ok(checked) => written.check_problems = Some(checked.problems),
                 Err(WorkError::Cancelled) => return Err(WorkError::Cancelled),
                 Err(WorkError::Problem(problem)) => {
@@ -121,18 +125,21 @@ impl BackupTasks {
                 }
             }
         }
-        if let Some(keep) = work.retention.clone() {
+        if let Some(retention_rules) = work.retention.clone() {
             // If a check was requested, prune only if it ran and found no problems.
-            if work.check && written.check_problems.as_ref().is_none_or(|problems| !problems.is_empty()) {
+            let has_passed_check = written.check_problems.as_ref().is_some_and(Vec::is_empty);
+            if work.check && !has_passed_check {
                 let separator = if written.remark.is_empty() { "" } else { "; " };
                 written.remark += &format!("{separator}retention was not applied");
                 return Ok(());
             }
             let dataset = Dataset { namespace: work.dataset.namespace.clone(), name: work.dataset.name.clone() };
-            let pruned =
-                with_repository(repository, cancel, move |open| open.prune(&retention(&keep), Some(&dataset))).await;
-            match pruned.map_err(WorkError::from) {
-                Ok(forgotten) => written.forgotten = forgotten as u64,
+            let prune_result = with_repository(repository, cancel, move |open_repository| {
+                open_repository.prune(&retention(&retention_rules), Some(&dataset))
+            })
+            .await;
+            match prune_result.map_err(WorkError::from) {
+                Ok(forgotten_count) => written.forgotten = forgotten_count as u64,
                 Err(WorkError::Cancelled) => return Err(WorkError::Cancelled),
                 Err(WorkError::Problem(problem)) => {
                     written.remark = format!("retention was not applied: {}: {}", problem.reason, problem.message);
@@ -166,7 +173,7 @@ impl BackupTasks {
             memory: Some(self.copies.memory.bytes_per_copy()),
         };
         let progress = watch::Sender::new(Progress::default());
-        let changes = progress.subscribe();
+        let progress_receiver = progress.subscribe();
         let mut context =
             CopyContext::new(self.copies.journal.clone(), self.core.blocks.clone(), progress, cancel.clone());
         context.gate = Some(self.copies.gate_of_pass(&work.copy, secrets)?);
@@ -179,13 +186,13 @@ impl BackupTasks {
             })
         };
         let copy = await_allowance(Box::pin(copy), &work.copy, cancel);
-        let restored = self.copies.follow_copy(id, generation, changes, copy, unfinished).await?;
+        let restored = self.copies.follow_copy(id, generation, progress_receiver, copy, unfinished).await?;
         blocks::push(&self.core.link, &self.core.blocks, restored.copy.root, &work.copy.dataset.namespace).await?;
         blocks::push_report(&self.core.link, &self.core.blocks, &restored.lacks).await?;
-        let mut copy = report::copied(&restored.copy, &work.copy.target);
-        copy.result.get_or_insert_default().files = restored.lacks;
+        let mut copy_report = report::copied(&restored.copy, &work.copy.target);
+        copy_report.result.get_or_insert_default().files = restored.lacks;
         Ok(Report::Restore(RestoreReport {
-            copy,
+            copy: copy_report,
             snapshot: Some(snapshot_info(restored.snapshot)),
             catalog: restored.entry.map(|entry| entry.catalog.to_string()),
             top_mode: restored.top_mode.filter(|mode| *mode != fluvial_model::manifest::DIRECTORY_MODE),
@@ -211,23 +218,23 @@ impl BackupTasks {
             let cancel = cancel.clone();
             blocking(move || Repository::create(&location, &handle, cancel)).await?;
         }
-        let done = with_repository(location, cancel, move |open| {
+        let run_task = with_repository(location, cancel, move |repository| {
             let problems = match task {
                 RepositoryTask::List { .. } => None,
-                RepositoryTask::Check { read_data } => Some(open.check(read_data)?.problems),
-                RepositoryTask::Prune { retention: keep } => {
-                    open.prune(&keep.as_ref().map(retention).unwrap_or_default(), None)?;
+                RepositoryTask::Check { read_data } => Some(repository.check(read_data)?.problems),
+                RepositoryTask::Prune { retention: retention_rules } => {
+                    repository.prune(&retention_rules.as_ref().map(retention).unwrap_or_default(), None)?;
                     None
                 }
             };
-            Ok((problems, open.snapshots()))
+            Ok((problems, repository.snapshots()))
         });
-        let (problems, found) = done.await?;
+        let (problems, listing) = run_task.await?;
         // If the check has found corruption, that may be why the snapshots could not be listed. Report the check's
         // findings instead of the error.
-        let (snapshots, count) = match found {
+        let (snapshots, count) = match listing {
             Err(_) if problems.as_ref().is_some_and(|problems| !problems.is_empty()) => (Vec::new(), 0),
-            found => found?,
+            listing => listing?,
         };
         let newest = snapshots.into_iter().map(snapshot_info).collect();
         let found = Some(FoundSnapshots { newest, count: count as u64 });
@@ -307,15 +314,15 @@ fn snapshot_info(snapshot: Snapshot) -> SnapshotInfo {
 fn progress(meter: &Meter, started: Instant) -> kinds::Progress {
     let [files_done, bytes_done, files_total, bytes_total] = meter.now();
     let seconds = started.elapsed().as_secs_f64();
-    let rate = if seconds > 0.0 { bytes_done as f64 / seconds } else { 0.0 };
-    let rest = bytes_total.saturating_sub(bytes_done) as f64;
-    let eta_seconds = (rate > 0.0 && rest > 0.0).then(|| rest / rate);
+    let bytes_per_second = if seconds > 0.0 { bytes_done as f64 / seconds } else { 0.0 };
+    let bytes_left = bytes_total.saturating_sub(bytes_done) as f64;
+    let eta_seconds = (bytes_per_second > 0.0 && bytes_left > 0.0).then(|| bytes_left / bytes_per_second);
     kinds::Progress {
         files_done,
         files_total,
         bytes_done,
         bytes_total,
-        bytes_per_second: rate,
+        bytes_per_second,
         eta_seconds,
         bottleneck: None,
         nodes: None,

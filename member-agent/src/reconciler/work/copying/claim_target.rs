@@ -56,27 +56,29 @@ impl CopyTasks {
         let Some(kubernetes) = self.core.env.kubernetes.as_ref().filter(|_| work.target.uri.is_claim()) else {
             return pass.await;
         };
-        let lost = async {
+        let until_unwritable = async {
             loop {
                 sleep(CHECK_INTERVAL).await;
-                match kubernetes.reconcile_receiver(work, true).await {
+                let is_connected = true;
+                match kubernetes.reconcile_receiver(work, is_connected).await {
                     // An unreachable API server does not stop the pass, because the copy itself does not need it.
                     Err(problem) if problem.reason != Reason::Unreachable => return problem,
                     _ => {}
                 }
             }
         };
-        let ended = tokio::select! {
-            ended = pass => ended,
-            problem = Box::pin(lost) => Err(WorkError::Problem(problem)),
+        let pass_result = tokio::select! {
+            pass_result = pass => pass_result,
+            problem = Box::pin(until_unwritable) => Err(WorkError::Problem(problem)),
         };
         // Release the PVC now, since the hub may not unassign the work for a long time. If this fails, the cleanup of
         // the work tries again.
-        let continues = matches!(ended, Err(WorkError::Cancelled | WorkError::Problem(Problem { retrying: true, .. })));
-        if !continues {
+        let will_resume =
+            matches!(pass_result, Err(WorkError::Cancelled | WorkError::Problem(Problem { retrying: true, .. })));
+        if !will_resume {
             let _ = kubernetes.remove_receiver(work).await;
         }
-        ended
+        pass_result
     }
 
     /// Removes the unfinished files of an ended sync from its target PVC, if the pod that mounts the PVC still runs.

@@ -25,7 +25,7 @@ impl CopyTasks {
     ) -> Result<Report, WorkError> {
         let (_, sources) = self.sources(work, secrets)?;
         let raw_keys = Some((self.journal.clone(), job));
-        let copied_by = raw_keys.clone().filter(|_| !work.reads_source());
+        let copied_by = if work.reads_source() { None } else { raw_keys.clone() };
         let is_in_folder = !work.target.uri.is_object_store();
         let root = self.core.pulled(comparison.root.as_deref()).await?;
         let baseline = root.map(|root| Baseline { root, copied_by, raw_keys, is_in_folder });

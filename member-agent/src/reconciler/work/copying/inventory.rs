@@ -65,31 +65,32 @@ impl Requests {
     /// Answers the hub's request for the next page of an inventory. The request for page 0 starts the inventory.
     pub(crate) async fn inventory_page(self: &Arc<Self>, request: TakeInventory) -> Result<InventoryPage, Problem> {
         let id = request.id.clone();
-        let number = request.page;
-        let running = lock(&self.inventories).remove(&id).filter(|inventory| inventory.next_page == number);
-        let mut found = match running {
+        let page_number = request.page;
+        let running_inventory =
+            lock(&self.inventories).remove(&id).filter(|inventory| inventory.next_page == page_number);
+        let mut found_copies = match running_inventory {
             Some(inventory) => inventory.found,
-            None if number == 0 => self.begin_inventory(request).await?,
+            None if page_number == 0 => self.begin_inventory(request).await?,
             None => return Err(problem(Reason::Expired, "the inventory was interrupted: run the command again")),
         };
         // Collect copies until the page is full, its time is up, or the inventory has ended.
         let mut page = InventoryPage::default();
-        let mut bytes = 0;
+        let mut page_bytes = 0;
         let deadline = Instant::now() + PAGE_TIME;
-        while page.copies.len() < PAGE_COPIES && bytes < PAGE_BYTES {
-            let Ok(next) = tokio::time::timeout_at(deadline, found.recv()).await else { break };
-            let Some(copy) = next.transpose()? else { return Ok(InventoryPage { is_last: true, ..page }) };
-            bytes += serde_json::json!(copy).to_string().len();
+        while page.copies.len() < PAGE_COPIES && page_bytes < PAGE_BYTES {
+            let Ok(next_copy) = tokio::time::timeout_at(deadline, found_copies.recv()).await else { break };
+            let Some(copy) = next_copy.transpose()? else { return Ok(InventoryPage { is_last: true, ..page }) };
+            page_bytes += serde_json::json!(copy).to_string().len();
             page.copies.push(copy);
         }
-        lock(&self.inventories).insert(id.clone(), Inventory { found, next_page: number + 1 });
+        lock(&self.inventories).insert(id.clone(), Inventory { found: found_copies, next_page: page_number + 1 });
         // End the inventory if the hub does not ask for the next page in time.
         let requests = Arc::downgrade(self);
         fluvial_runtime::spawn(async move {
             tokio::time::sleep(IDLE_TIMEOUT).await;
             if let Some(requests) = requests.upgrade() {
                 lock(&requests.inventories)
-                    .retain(|other_id, inventory| *other_id != id || inventory.next_page != number + 1);
+                    .retain(|other_id, inventory| *other_id != id || inventory.next_page != page_number + 1);
             }
         });
         Ok(page)
@@ -113,7 +114,7 @@ impl Requests {
         Box::pin(self.admit_target(DatasetKey::default(), &endpoint, &mut secrets)).await.map_err(into_problem)?;
         let storage = locate::location(&endpoint, &secrets, &self.core.env.transfer).map_err(into_problem)?;
         let requests = self.clone();
-        let (sender, found) = mpsc::channel(CONCURRENCY);
+        let (sender, receiver) = mpsc::channel(CONCURRENCY);
         fluvial_runtime::spawn(async move {
             let inventory = async {
                 let candidates = inventory::candidates(&storage).await.map_err(into_problem)?;
@@ -127,12 +128,12 @@ impl Requests {
             };
             tokio::select! {
                 () = sender.closed() => {}
-                ended = Box::pin(inventory) => if let Err(problem) = ended {
+                outcome = Box::pin(inventory) => if let Err(problem) = outcome {
                     let _ = sender.send(Err(problem)).await;
                 },
             }
         });
-        Ok(found)
+        Ok(receiver)
     }
 
     /// Reads a copy's claim (the record of its owner) and its description, falling back to older series of descriptions
@@ -142,7 +143,7 @@ impl Requests {
     async fn inspect_copy(&self, storage: &Location, candidate: Candidate, dry_run: bool) -> FoundCopy {
         let path = candidate.path.clone().unwrap_or_else(|| format!("(description {})", candidate.key));
         let (mut claim, series) = match candidate.inspect(storage).await {
-            Ok(found) => found,
+            Ok(claim_and_series) => claim_and_series,
             Err(error) => return FoundCopy { path, claim: None, contents: Err(chain(&error)) },
         };
         claim.iter_mut().for_each(|claim| claim.tags.truncate(MAX_TAGS));
@@ -150,8 +151,9 @@ impl Requests {
         for series in series.iter().take(MAX_SERIES) {
             match self.read_series(storage, &candidate, claim.as_ref(), series, dry_run).await {
                 Ok(mut contents) => {
-                    let skipped = first_failure.map(|why| format!("an older description was used, because {why}"));
-                    contents.warning = skipped.or(contents.warning);
+                    let fallback_warning =
+                        first_failure.map(|why| format!("an older description was used, because {why}"));
+                    contents.warning = fallback_warning.or(contents.warning);
                     return FoundCopy {
                         path: contents.description.copy.path.clone(),
                         claim,
@@ -180,38 +182,42 @@ impl Requests {
         series: &Series,
         dry_run: bool,
     ) -> Result<Contents, String> {
-        let failed = |error: fluvial_transfer::TransferError| chain(&error);
-        let invalid = |why: String| format!("its description is not valid: {why}");
-        let scratch = self.core.blocks.scratch().map_err(failed)?;
-        let store = BlockStore::open(scratch.path()).map_err(failed)?;
-        let stored = description::read(storage, &candidate.key, series, &store).await.map_err(failed)?;
-        let Some(text) = stored.text else {
-            return Err(invalid(stored.damage.unwrap_or_else(|| "it is gone".to_owned())));
+        let failure_text = |error: fluvial_transfer::TransferError| chain(&error);
+        let invalid_description = |why: String| format!("its description is not valid: {why}");
+        let scratch = self.core.blocks.scratch().map_err(failure_text)?;
+        let store = BlockStore::open(scratch.path()).map_err(failure_text)?;
+        let stored_series = description::read(storage, &candidate.key, series, &store).await.map_err(failure_text)?;
+        let Some(text) = stored_series.text else {
+            return Err(invalid_description(stored_series.damage.unwrap_or_else(|| "it is gone".to_owned())));
         };
-        let described: Description = serde_json::from_str(&text).map_err(|error| invalid(error.to_string()))?;
-        let described = described.checked().map_err(invalid)?;
-        if description::key(&described.copy.path) != candidate.key
-            || claim.is_some_and(|claim| !described.matches(claim))
-        {
+        let parsed_description: Description =
+            serde_json::from_str(&text).map_err(|error| invalid_description(error.to_string()))?;
+        let parsed_description = parsed_description.checked().map_err(invalid_description)?;
+        let is_of_another_path = description::key(&parsed_description.copy.path) != candidate.key;
+        if is_of_another_path || claim.is_some_and(|claim| !parsed_description.matches(claim)) {
             return Err("its description is that of another copy".to_owned());
         }
         // Check that the manifests are complete, and have the totals that the description states.
-        let names = described.roots();
-        let roots: Vec<Root> = names.iter().filter_map(|root| root.parse().ok()).collect();
-        let to_check = roots.clone();
-        let in_store = store.clone();
-        let checked = fluvial_runtime::spawn_blocking(move || inventory::check_manifests(&to_check, &in_store)).await;
-        let totals = checked.map_err(|_| "the agent is shutting down")?.map_err(invalid)?;
-        names
+        let root_names = parsed_description.roots();
+        let roots: Vec<Root> = root_names.iter().filter_map(|root| root.parse().ok()).collect();
+        let roots_to_check = roots.clone();
+        let scratch_store = store.clone();
+        let check_result =
+            fluvial_runtime::spawn_blocking(move || inventory::check_manifests(&roots_to_check, &scratch_store)).await;
+        let totals = check_result.map_err(|_| "the agent is shutting down")?.map_err(invalid_description)?;
+        root_names
             .iter()
             .zip(totals)
-            .try_for_each(|(root, totals)| described.check_totals(root, totals))
-            .map_err(invalid)?;
+            .try_for_each(|(root, totals)| parsed_description.check_totals(root, totals))
+            .map_err(invalid_description)?;
         // Compare the files in the Storage with the manifests: first the current version's, then those of kept
         // versions.
-        let Some((root, kept)) = roots.split_first() else { return Err(invalid("it has no manifest".to_owned())) };
-        let place = (described.copy.path.as_str(), described.copy.area.as_str());
-        let findings = Box::pin(inventory::compare(storage, place, *root, kept, &store)).await.map_err(failed)?;
+        let Some((root, kept_roots)) = roots.split_first() else {
+            return Err(invalid_description("it has no manifest".to_owned()));
+        };
+        let place = (parsed_description.copy.path.as_str(), parsed_description.copy.area.as_str());
+        let findings =
+            Box::pin(inventory::compare(storage, place, *root, kept_roots, &store)).await.map_err(failure_text)?;
         if claim.is_none() && findings.differing.is_some() {
             return Err("it has no claim and lacks files, as a copy does that was removed".to_owned());
         }
@@ -221,10 +227,10 @@ impl Requests {
             }
         }
         Ok(Contents {
-            warning: stored
+            warning: stored_series
                 .damage
-                .map(|why| format!("the changes after {:.0} are lost, because {why}", described.time)),
-            description: described,
+                .map(|why| format!("the changes after {:.0} are lost, because {why}", parsed_description.time)),
+            description: parsed_description,
             differing: findings.differing,
             inventory: report::inventory(&findings.inventory),
         })

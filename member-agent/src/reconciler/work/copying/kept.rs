@@ -35,11 +35,13 @@ impl CopyTasks {
     /// another copy, possibly through a relay.
     pub(crate) async fn import_kept(&self, work: &MigrateWork, secrets: &Secrets) -> Result<Report, WorkError> {
         let target = locate::location(&work.target, secrets, &self.core.env.transfer)?;
-        let keep = self.kept_by(work, &target, false).await?;
-        let base = self.core.pulled(work.root.as_deref()).await?;
+        let is_partial = false;
+        let versions_to_keep = self.kept_by(work, &target, is_partial).await?;
+        let base_root = self.core.pulled(work.root.as_deref()).await?;
         let _permit = self.copy_permits.take(&work.dataset.namespace).await;
         let (sources, _) = self.limited(work, self.sources(work, secrets)?.1).await;
-        let (Some(Keep { area, roots }), Some(base), [source]) = (keep, base, &sources[..]) else {
+        let (Some(Keep { area, roots }), Some(base_root), [source]) = (versions_to_keep, base_root, &sources[..])
+        else {
             let message = "an import needs a version, a mirror and one source".to_owned();
             return Err(WorkError::Problem(Problem { reason: Reason::Invalid, message, retrying: false }));
         };
@@ -49,9 +51,10 @@ impl CopyTasks {
         let permit = self.gate_of_pass(work, secrets)?.open(Intent::Change).await?.for_area(&area.uri);
         let mut inventory = Inventory::default();
         for root in roots {
-            let found = report::inventory(&import(&permit, root, base, &*source.backend, &self.core.blocks).await?);
-            inventory.bytes = found.bytes;
-            inventory.versions.extend(found.versions);
+            let area_inventory =
+                report::inventory(&import(&permit, root, base_root, &*source.backend, &self.core.blocks).await?);
+            inventory.bytes = area_inventory.bytes;
+            inventory.versions.extend(area_inventory.versions);
         }
         Ok(Report::Migrate(MigrateReport {
             pass: work.pass_number(),
@@ -64,19 +67,20 @@ impl CopyTasks {
     /// that has digests. It reads only manifests.
     async fn find_covered(&self, work: &KeepWork) -> Result<Report, WorkError> {
         let _permit = self.core.scan_permits.take(&work.dataset.namespace).await;
-        let base = work.root.parse()?;
-        let mut covered = Vec::new();
-        blocks::pull(&self.core.link, &self.core.blocks, base).await?;
-        for root in self.core.pulled_all(&work.candidates, false).await? {
+        let current_root = work.root.parse()?;
+        let mut covered_versions = Vec::new();
+        blocks::pull(&self.core.link, &self.core.blocks, current_root).await?;
+        let is_partial = false;
+        for root in self.core.pulled_all(&work.candidates, is_partial).await? {
             let store = self.core.blocks.clone();
-            let found = fluvial_runtime::spawn_blocking(move || covered_by(root, base, &store)).await;
-            let Some(built) = found.map_err(|_| WorkError::Cancelled)?? else { continue };
-            blocks::push(&self.core.link, &self.core.blocks, built.root, &work.dataset.namespace).await?;
+            let coverage = fluvial_runtime::spawn_blocking(move || covered_by(root, current_root, &store)).await;
+            let Some(manifest) = coverage.map_err(|_| WorkError::Cancelled)?? else { continue };
+            blocks::push(&self.core.link, &self.core.blocks, manifest.root, &work.dataset.namespace).await?;
             let version =
-                Version { root: built.root.to_string(), totals: report::totals(built.totals), digested: true };
-            covered.push((root.to_string(), version));
+                Version { root: manifest.root.to_string(), totals: report::totals(manifest.totals), digested: true };
+            covered_versions.push((root.to_string(), version));
         }
-        Ok(Report::Keep(KeepReport { inventory: Some(Inventory::default()), covered, problem: None }))
+        Ok(Report::Keep(KeepReport { inventory: Some(Inventory::default()), covered: covered_versions, problem: None }))
     }
 
     /// Maintains the directory of kept versions beside a copy: imports missing files, collects garbage, and reports
@@ -88,29 +92,34 @@ impl CopyTasks {
             return self.find_covered(work).await;
         }
         let area = locate::location(&work.area, secrets, &self.core.env.transfer)?;
-        let roots = self.core.pulled_all(&work.roots, false).await?;
-        let root = work.root.parse()?;
-        let mut imports = Vec::new();
+        let is_partial = false;
+        let kept_roots = self.core.pulled_all(&work.roots, is_partial).await?;
+        let current_root = work.root.parse()?;
+        let mut import_sources = Vec::new();
         for endpoint in &work.imports {
-            imports.extend(
+            import_sources.extend(
                 self.core.open_kept(&work.dataset, &locate::mount(endpoint, secrets, &self.core.env.transfer)?)?,
             );
         }
-        if !imports.is_empty() {
-            blocks::pull(&self.core.link, &self.core.blocks, root).await?;
+        if !import_sources.is_empty() {
+            blocks::pull(&self.core.link, &self.core.blocks, current_root).await?;
         }
         // Syncs wait while the garbage of kept versions is collected, so a collection must not queue behind copies.
         // Only maintenance that imports files takes a copy's permit.
-        let permits = if imports.is_empty() { &self.core.scan_permits } else { &self.copy_permits };
+        let permits = if import_sources.is_empty() { &self.core.scan_permits } else { &self.copy_permits };
         let _permit = permits.take(&work.dataset.namespace).await;
         // The directory of kept versions (`area`) has no ownership claim of its own, so the claim of its copy is
         // checked.
         let claim = work.preconditions.as_ref().and_then(|preconditions| preconditions.claim.as_ref());
-        let copy = claim.and_then(|(storage, token)| storage.join(&token.claim.path).ok());
-        let copy = Location { uri: copy.map_or_else(|| area.uri.clone(), |uri| uri.to_string()), ..area.clone() };
-        let permit =
-            self.gate(copy, work.preconditions.as_deref(), secrets).open(Intent::Change).await?.for_area(&area.uri);
-        let inventory = maintain(&permit, &roots, root, &imports, &self.core.blocks).await?;
+        let copy_uri = claim.and_then(|(storage, token)| storage.join(&token.claim.path).ok());
+        let copy_location =
+            Location { uri: copy_uri.map_or_else(|| area.uri.clone(), |uri| uri.to_string()), ..area.clone() };
+        let permit = self
+            .gate(copy_location, work.preconditions.as_deref(), secrets)
+            .open(Intent::Change)
+            .await?
+            .for_area(&area.uri);
+        let inventory = maintain(&permit, &kept_roots, current_root, &import_sources, &self.core.blocks).await?;
         Ok(Report::Keep(KeepReport { inventory: Some(report::inventory(&inventory)), ..KeepReport::default() }))
     }
 }

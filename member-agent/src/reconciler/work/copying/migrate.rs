@@ -107,15 +107,19 @@ fn apply_options(pass: &Pass, job: &mut CopyJob) {
 fn advice_for_full_target(work: &MigrateWork) -> &'static str {
     match work.task() {
         Task::Create | Task::Continue => ", and cancelling it removes what was copied",
-        Task::Mirror { rules, .. } => match (rules.delete_before || rules.no_delete, work.keep().is_some()) {
-            (false, false) => "; a sync with --delete-before first removes the files that have left the source",
-            (false, true) => {
-                "; a sync with --delete-before first removes the files that have left the source, and `fluvial dataset untag` \
-                 frees those of a tagged version"
+        Task::Mirror { rules, .. } => {
+            let is_delete_before_useless = rules.delete_before || rules.no_delete;
+            let keeps_versions = work.keep().is_some();
+            match (is_delete_before_useless, keeps_versions) {
+                (false, false) => "; a sync with --delete-before first removes the files that have left the source",
+                (false, true) => {
+                    "; a sync with --delete-before first removes the files that have left the source, and \
+                     `fluvial dataset untag` frees those of a tagged version"
+                }
+                (true, true) => "; `fluvial dataset untag` frees the files of a tagged version",
+                (true, false) => "",
             }
-            (true, true) => "; `fluvial dataset untag` frees the files of a tagged version",
-            (true, false) => "",
-        },
+        }
         Task::Check => "",
     }
 }
@@ -157,18 +161,18 @@ impl CopyTasks {
     /// The rate is the lower of the operation's share of its Link and its own limit. A relay applies the rate itself,
     /// to the bytes after compression.
     pub(crate) async fn limited(&self, work: &MigrateWork, sources: Vec<OpenMount>) -> (Vec<OpenMount>, Arc<Limit>) {
-        let rate = self.rates.of(&work.operation).await;
-        let own = work.bytes_per_second();
-        let rate: Rate = Arc::new(move || rate.now().into_iter().chain(own).min());
+        let link_share = self.rates.of(&work.operation).await;
+        let own_rate = work.bytes_per_second();
+        let rate: Rate = Arc::new(move || link_share.now().into_iter().chain(own_rate).min());
         let limit = Arc::new(Limit::new(rate.clone()));
-        let limited = |mut mount: OpenMount| {
+        let apply_limit = |mut mount: OpenMount| {
             match mount.backend.as_relay() {
                 Some(relay) => relay.limit(rate.clone()),
                 None => mount.backend = Arc::new(Limited::new(mount.backend, limit.clone())),
             }
             mount
         };
-        (sources.into_iter().map(limited).collect(), limit)
+        (sources.into_iter().map(apply_limit).collect(), limit)
     }
 
     /// Runs one pass of a copy: builds its job, runs the job when a concurrency permit is free, and reports the result.
@@ -183,8 +187,8 @@ impl CopyTasks {
         cancel: &CancellationToken,
     ) -> Result<Report, WorkError> {
         if let Some(comparison) = work.comparison() {
-            let compared = cancel.run_until_cancelled(self.compare_sources(work, comparison, job_id(work), secrets));
-            return Box::pin(compared).await.ok_or(WorkError::Cancelled)?;
+            let comparing = cancel.run_until_cancelled(self.compare_sources(work, comparison, job_id(work), secrets));
+            return Box::pin(comparing).await.ok_or(WorkError::Cancelled)?;
         }
         // Refuse a pass that would replace too many files. The check needs only manifests, so it runs before the source
         // or the target is touched.
@@ -196,21 +200,21 @@ impl CopyTasks {
         let mut job = self.new_job(work, mounts, target).await?;
         let is_partial = !job.changed_prefixes.is_empty();
         let gate = self.gate_of_pass(work, secrets)?;
-        let backups = if job.mode == Mode::Check { None } else { self.journal_backups.as_deref() };
-        if backups.is_some() {
+        let journal_backups = if job.mode == Mode::Check { None } else { self.journal_backups.as_deref() };
+        if journal_backups.is_some() {
             // Restore the journal's backup before the copy adds the job to the journal, because the backup of a job
             // that the journal already knows is ignored.
             gate.restore_journal(&job.id).await?;
         }
-        let queue = if work.is_dry_run() { None } else { backups };
-        let backup = Backup { queue, job: job.id.clone(), gate: gate.clone() };
+        let backup_queue = if work.is_dry_run() { None } else { journal_backups };
+        let journal_backup = Backup { queue: backup_queue, job: job.id.clone(), gate: gate.clone() };
         job.keep = self.kept_by(work, &job.target, is_partial).await?;
         self.configure(work, &mut job);
         let target_backend = if job.is_volume { Box::pin(self.open_claim(work)).await? } else { job.open_target()? };
 
         // Set up progress and cancellation. The sources are watched for an outage only if the hub has a fallback.
         let progress = watch::Sender::new(Progress::default());
-        let changes = progress.subscribe();
+        let progress_receiver = progress.subscribe();
         let stop = cancel.child_token();
         let failover_sources =
             if work.pass.as_ref().is_some_and(|pass| pass.has_fallback) { sources.clone() } else { Vec::new() };
@@ -224,7 +228,7 @@ impl CopyTasks {
             // A dry run only lists, so it takes a scan's permit and does not queue behind copies.
             let permits = if job.dry_run { &self.core.scan_permits } else { &self.copy_permits };
             let mut own_limit = None;
-            let admitted = cancel.run_until_cancelled(async {
+            let admission = cancel.run_until_cancelled(async {
                 let permit = permits.take(&work.dataset.namespace).await;
                 if job.dry_run || sources.is_empty() {
                     return Some((permit, sources));
@@ -234,8 +238,9 @@ impl CopyTasks {
                 context.cluster = CopyClient::of(work, secrets, limit, &self.core.env.nodes, &self.dialler);
                 Some((permit, sources))
             });
-            let (_permit, sources) = admitted.await.flatten().ok_or(WorkError::Cancelled)?;
-            let copied = backup.during(copy_between(job, context, sources, target_backend), &changes).await;
+            let (_permit, sources) = admission.await.flatten().ok_or(WorkError::Cancelled)?;
+            let copied =
+                journal_backup.during(copy_between(job, context, sources, target_backend), &progress_receiver).await;
             if copied.is_ok()
                 && let Some(limit) = own_limit
             {
@@ -247,15 +252,15 @@ impl CopyTasks {
         };
         // `await_allowance` is the outermost wrapper, so that the copy has released its permit before it waits for a
         // larger quota allowance.
-        let copy = Box::pin(failover::unless_unreadable(copy, &failover_sources, changes.clone(), &stop));
+        let copy = Box::pin(failover::unless_unreadable(copy, &failover_sources, progress_receiver.clone(), &stop));
         let copy = await_allowance(copy, work, cancel);
         let with_pass_number = |report| Report::Migrate(MigrateReport { pass: work.pass_number(), ..report });
-        let copied = self.follow_copy(id, generation, changes.clone(), copy, with_pass_number).await?;
+        let copied = self.follow_copy(id, generation, progress_receiver.clone(), copy, with_pass_number).await?;
 
         // The report names the manifest and the file report by their roots, so the hub must have their blocks first.
         blocks::push(&self.core.link, &self.core.blocks, copied.root, &work.dataset.namespace).await?;
         blocks::push_report(&self.core.link, &self.core.blocks, &copied.files).await?;
-        let progress = report::progress(&changes.borrow());
+        let progress = report::progress(&progress_receiver.borrow());
         let mut report = self.final_report(work, &copied, progress);
         self.add_source_folders(work, &mut report).await;
         Ok(with_pass_number(report))
@@ -308,12 +313,13 @@ impl CopyTasks {
         let mut job = CopyJob::new(job_id(work), mounts, target);
         job.source_root = self.core.pulled(work.root.as_deref()).await?;
         job.reads_earlier_version =
-            work.sources.iter().filter_map(|source| source.version.as_ref()).any(|kept| !kept.is_present);
+            work.sources.iter().filter_map(|source| source.version.as_ref()).any(|version| !version.is_present);
         // If the work names a report of lost files, copy the version without those files.
-        if let Some((version, report)) = job.source_root.zip(self.core.pulled(work.without_lost()).await?) {
+        if let Some((version, lost_files_report)) = job.source_root.zip(self.core.pulled(work.without_lost()).await?) {
             let blocks = self.core.blocks.clone();
-            let rest = fluvial_runtime::spawn_blocking(move || kept::without_lost(version, report, &blocks)).await;
-            job.source_root = Some(rest.map_err(|_| WorkError::Cancelled)??);
+            let remaining_version =
+                fluvial_runtime::spawn_blocking(move || kept::without_lost(version, lost_files_report, &blocks)).await;
+            job.source_root = Some(remaining_version.map_err(|_| WorkError::Cancelled)??);
         }
         // A sync that keeps running saves its listings, so that a pass can list only the prefixes that have changed.
         if let Some(follows) = work.pass.as_ref().and_then(|pass| pass.follows.as_ref()) {
@@ -348,9 +354,9 @@ impl CopyTasks {
         {
             // Report which of Fluvial's reserved directory names exist at the top of the copy.
             let is_copied = |name: &&str| {
-                let found =
+                let lookup_result =
                     RelativePath::parse(name).map(|path| lookup(copied.root, &path, &self.core.blocks.getter()));
-                matches!(found, Ok(Ok(Some(_))))
+                matches!(lookup_result, Ok(Ok(Some(_))))
             };
             result.reserved = cutover::RESERVED.into_iter().filter(is_copied).map(str::to_owned).collect();
         }
@@ -436,46 +442,47 @@ impl CopyTasks {
         }
     }
 
-    /// Waits for a copy, and publishes its progress periodically. `reported` wraps each progress report in the kind of
-    /// report that the work has.
+    /// Waits for a copy, and publishes its progress periodically. `wrap_report` turns each progress report into the
+    /// kind of report that the work has.
     pub(crate) async fn follow_copy<T>(
         &self,
         id: &str,
         generation: u64,
-        mut changes: watch::Receiver<Progress>,
+        mut progress_receiver: watch::Receiver<Progress>,
         copy: impl Future<Output = Result<T, WorkError>>,
-        reported: impl Fn(MigrateReport) -> Report,
+        wrap_report: impl Fn(MigrateReport) -> Report,
     ) -> Result<T, WorkError> {
         tokio::pin!(copy);
         let mut tick = ticker();
         // Keep reporting the previous attempt's failure until this attempt has made more progress.
-        let last = self.core.ledger.last_report(id).filter(|last| last.generation == generation);
-        let last = last
+        let stored_report = self.core.ledger.last_report(id).filter(|stored| stored.generation == generation);
+        let failure_report = stored_report
             .as_ref()
             .and_then(copy_of)
             .filter(|report| report.problem.as_ref().is_some_and(|problem| problem.reason != Reason::Skipping));
-        let mut failed = last.cloned();
+        let mut previous_failure = failure_report.cloned();
         loop {
             tokio::select! {
                 copied = &mut copy => return copied,
                 _ = tick.tick() => {
                     let report = {
-                        let now = changes.borrow_and_update();
-                        let phase = report::phase(now.phase);
-                        let progress = report::progress(&now);
+                        let current = progress_receiver.borrow_and_update();
+                        let phase = report::phase(current.phase);
+                        let progress = report::progress(&current);
                         // Report an outage first, or else the previous attempt's failure, or else skipped files.
-                        let skipped = Problem { reason: Reason::Skipping, message: now.skipped.clone(), retrying: true };
+                        let skipping_problem =
+                            Problem { reason: Reason::Skipping, message: current.skipped.clone(), retrying: true };
                         let unreachable = |message| Problem { reason: Reason::Unreachable, message, retrying: true };
-                        let problem = now.outage.clone().map_or(skipped, unreachable);
-                        failed.take_if(|last| is_past_failure(&last.progress, phase, &progress));
+                        let problem = current.outage.clone().map_or(skipping_problem, unreachable);
+                        previous_failure.take_if(|failure| is_past_failure(&failure.progress, phase, &progress));
                         let problem = Some(problem).filter(|problem| !problem.message.is_empty());
-                        let earlier = match &failed {
-                            Some(last) if now.outage.is_none() => last.problem.clone(),
+                        let previous_problem = match &previous_failure {
+                            Some(failure) if current.outage.is_none() => failure.problem.clone(),
                             _ => None,
                         };
-                        MigrateReport::unfinished(phase, progress, earlier.or(problem))
+                        MigrateReport::unfinished(phase, progress, previous_problem.or(problem))
                     };
-                    self.core.publish(id, generation, reported(report)).await?;
+                    self.core.publish(id, generation, wrap_report(report)).await?;
                 }
             }
         }
@@ -492,11 +499,11 @@ impl CopyTasks {
 
     /// Cleans up after a migration or a restore that has been unassigned.
     pub(crate) async fn clean_up(&self, id: &str, work: &MigrateWork, secrets: &Secrets) -> Result<(), WorkError> {
-        let last = self.core.ledger.last_report(id);
+        let last_report = self.core.ledger.last_report(id);
         // Ask the journal as well as the last report: the hub may have acted on a `Done` report that a later generation
         // has since replaced with a progress report.
         let is_done = |copy: &MigrateReport| copy.phase == MigratePhase::Done && copy.pass == work.pass_number();
-        let keeps_copy = last.as_ref().and_then(copy_of).is_some_and(is_done)
+        let keeps_copy = last_report.as_ref().and_then(copy_of).is_some_and(is_done)
             || (!work.cancel && (self.journal.is_done(&work.operation)? || self.journal.is_kept(&work.operation)?));
         // A copy that is finished or kept belongs to the dataset now, so the hub decides when to remove it. Its journal
         // stays, so that a repeat of the same operation can be answered.
@@ -544,21 +551,21 @@ impl CopyTasks {
             .map_err(|error| WorkError::new(Reason::Invalid, &error, false))?;
         let job = &job_id(work);
         let journal = &self.journal;
-        let cleaned = match work.task() {
-            _ if discards => {
-                let discarded = async {
-                    let permit =
-                        self.gate(target, work.preconditions.as_deref(), &secrets).open(Intent::Remove).await?;
-                    let discard = if work.shares_target { discard_from_shared } else { discard };
-                    discard(job, &permit, journal).await?;
-                    permit.release().await
-                };
-                Box::pin(discarded).await
+        let cleanup_result = if discards {
+            let discard_and_release = async {
+                let permit = self.gate(target, work.preconditions.as_deref(), &secrets).open(Intent::Remove).await?;
+                let discard = if work.shares_target { discard_from_shared } else { discard };
+                discard(job, &permit, journal).await?;
+                permit.release().await
+            };
+            Box::pin(discard_and_release).await
+        } else {
+            match work.task() {
+                Task::Create | Task::Continue => abort_uploads(job, &*target.open_target()?, journal).await,
+                Task::Mirror { .. } | Task::Check => abort_uploads(job, &*target.open_in_place()?, journal).await,
             }
-            Task::Create | Task::Continue => abort_uploads(job, &*target.open_target()?, journal).await,
-            Task::Mirror { .. } | Task::Check => abort_uploads(job, &*target.open_in_place()?, journal).await,
         };
-        cleaned.map_err(|error| self.copy_error(work, error))
+        cleanup_result.map_err(|error| self.copy_error(work, error))
     }
 
     /// Removes a copy together with its kept versions, and releases the claim that records its owner.
@@ -570,14 +577,14 @@ impl CopyTasks {
     ) -> Result<Report, WorkError> {
         let target = locate::location(&work.target, secrets, &self.core.env.transfer)?;
         let gate = self.gate(target.clone(), work.preconditions.as_deref(), secrets);
-        let previous = self.core.pulled(work.mirror_root.as_deref().filter(|root| !root.is_empty())).await?;
+        let mirror_root = self.core.pulled(work.mirror_root.as_deref().filter(|root| !root.is_empty())).await?;
         let removal = async {
             let permit = gate.open(Intent::Remove).await?;
             if work.mirror_root.is_some() {
                 let journal = self.journal.clone();
                 let blocks = self.core.blocks.clone();
                 let context = CopyContext::new(journal, blocks, watch::Sender::default(), cancel.clone());
-                remove_mirror(&mirror_job(&work.dataset, &work.target), &permit, previous, context).await?;
+                remove_mirror(&mirror_job(&work.dataset, &work.target), &permit, mirror_root, context).await?;
             } else {
                 remove_tree(&permit).await?;
                 self.journal.forget_copies_at(&target.redacted())?;

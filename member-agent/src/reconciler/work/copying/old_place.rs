@@ -46,57 +46,62 @@ pub(crate) fn spellings(work: &MigrateWork) -> Option<OldPlace> {
 /// `directories` has a sample of the metadata files of each directory, and `unlisted` counts the files outside those
 /// samples.
 pub(crate) async fn search(
-    old: &OldPlace,
+    old_place: &OldPlace,
     mounts: &[OpenMount],
     directories: BTreeMap<RelativePath, Vec<Listed>>,
     unlisted: u64,
 ) -> Result<Vec<String>, TransferError> {
     // `reasons` says why each directory gets a warning. Some files are known from their names to hold an absolute path,
     // so their directories need no search.
-    let by_name = |row: &Listed| Some(format!("{}: {:?}", absolute_by_name(&row.path)?, row.path.as_str()));
-    let mut reasons: BTreeMap<&RelativePath, String> =
-        directories.iter().filter_map(|(directory, rows)| Some((directory, rows.iter().find_map(by_name)?))).collect();
+    let reason_from_name = |row: &Listed| Some(format!("{}: {:?}", absolute_by_name(&row.path)?, row.path.as_str()));
+    let mut reasons: BTreeMap<&RelativePath, String> = directories
+        .iter()
+        .filter_map(|(directory, rows)| Some((directory, rows.iter().find_map(reason_from_name)?)))
+        .collect();
     // Take one file from each directory in turn, starting with its last file, so that a large directory does not use up
     // the limits.
-    let mut turns: Vec<_> = (directories.iter())
+    let mut files_in_turn: Vec<_> = (directories.iter())
         .flat_map(|(directory, rows)| rows.iter().rev().enumerate().map(move |(turn, row)| (turn, directory, row)))
         .collect();
-    turns.sort_by_key(|(turn, ..)| *turn);
-    let mut files = 0;
-    let mut bytes = 0;
-    let mut unsearched = Vec::new();
-    for batch in turns.chunks(CONCURRENT_READS) {
+    files_in_turn.sort_by_key(|(turn, ..)| *turn);
+    let mut searched_files = 0;
+    let mut searched_bytes = 0;
+    let mut unsearched_directories = Vec::new();
+    for batch in files_in_turn.chunks(CONCURRENT_READS) {
         let mut reads = Vec::new();
         for &(_, directory, row) in batch.iter().filter(|(_, directory, _)| !reasons.contains_key(directory)) {
             let size = row.entry.totals().bytes;
-            if files < MAX_FILES && size <= MAX_FILE_BYTES && bytes + size <= MAX_BYTES {
-                files += 1;
-                bytes += size;
-                reads.push(
-                    async move { Ok::<_, TransferError>((directory, row, search_file(old, mounts, row).await?)) },
-                );
+            let is_within_limits =
+                searched_files < MAX_FILES && size <= MAX_FILE_BYTES && searched_bytes + size <= MAX_BYTES;
+            if is_within_limits {
+                searched_files += 1;
+                searched_bytes += size;
+                reads.push(async move {
+                    Ok::<_, TransferError>((directory, row, search_file(old_place, mounts, row).await?))
+                });
             } else {
-                unsearched.push(directory);
+                unsearched_directories.push(directory);
             }
         }
         let results: Vec<_> = stream::iter(reads).buffered(CONCURRENT_READS).try_collect().await?;
-        for (directory, row, found) in results {
-            match found {
+        for (directory, row, finding) in results {
+            match finding {
                 Some(Found::Yes) => {
                     reasons.entry(directory).or_insert_with(|| format!("{:?} names it", row.path.as_str()));
                 }
                 Some(Found::No) => {}
-                Some(Found::Compressed) | None => unsearched.push(directory),
+                Some(Found::Compressed) | None => unsearched_directories.push(directory),
             }
         }
     }
-    unsearched.retain(|directory| !reasons.contains_key(directory));
+    unsearched_directories.retain(|directory| !reasons.contains_key(directory));
     // The warning for a table also covers the directories inside the table, such as its branches.
-    let outer: BTreeSet<_> = reasons.keys().copied().filter(|directory| !directory.is_root()).collect();
+    let warned_directories: BTreeSet<_> = reasons.keys().copied().filter(|directory| !directory.is_root()).collect();
     reasons.retain(|directory, _| {
-        !std::iter::successors(directory.parent(), RelativePath::parent).any(|parent| outer.contains(&parent))
+        !std::iter::successors(directory.parent(), RelativePath::parent)
+            .any(|parent| warned_directories.contains(&parent))
     });
-    Ok(warnings(&reasons, &unsearched, unlisted))
+    Ok(warnings(&reasons, &unsearched_directories, unlisted))
 }
 
 /// Searches one file for the old location. `None` if the file cannot be read.

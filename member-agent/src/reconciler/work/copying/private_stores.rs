@@ -34,8 +34,8 @@ impl CopyTasks {
     /// already begun is not probed: it has reached both, and waits for any outage to end.
     pub(crate) async fn probe_ends(&self, id: &str, work: &MigrateWork, secrets: &Secrets) -> Result<(), WorkError> {
         let Some(pass) = work.pass.as_ref().filter(|pass| !pass.probes.is_empty()) else { return Ok(()) };
-        let last = self.core.ledger.last_report(id);
-        let has_listed = last
+        let last_report = self.core.ledger.last_report(id);
+        let has_listed = last_report
             .as_ref()
             .and_then(copy_of)
             .is_some_and(|report| report.pass == pass.number && report.progress.files_total > 0);

@@ -101,45 +101,54 @@ impl ActiveTables {
 /// Counts what `after` replaces or removes of `before`. Only if more than `max` files seem to be lost are the versions
 /// compared again, to excuse renames and the compaction and vacuum of tables.
 fn loss(before: Root, after: Root, max: u64, blocks: &BlockStore) -> Result<Loss, ReadError> {
-    // One comparison of the versions. A removal is excused if it matches one of `additions` or lies in one of `tables`.
-    let count = |additions: &mut Additions, tables: &HashSet<RelativePath>| {
-        let is_in_table = |path: &RelativePath| {
-            std::iter::successors(path.parent(), RelativePath::parent).any(|parent| tables.contains(&parent))
-        };
-        let mut loss = Loss::default();
-        let mut visit = |difference: Difference| {
-            let Some(Difference { path, change }) = difference.ignoring_unknown_digests() else {
-                return ControlFlow::Continue(());
-            };
-            let (entry, is_excused) = match change {
-                Change::Removed(entry) => (entry.clone(), additions.take_rename(&path, &entry) || is_in_table(&path)),
-                Change::Changed { before, what, .. } if what != [Aspect::Mode] => (before, false),
-                _ => return ControlFlow::Continue(()),
-            };
-            loss.files += u64::from(!entry.is_directory() && !is_excused);
-            loss.bytes += entry.totals().bytes;
-            ControlFlow::Continue(())
-        };
-        let compared = diff(before, after, &blocks.getter(), &mut visit);
-        compared.map(|_| loss)
-    };
     // First count without excuses, which usually stays within the limit.
     let mut additions = Additions::default();
-    let apparent = count(&mut additions, &HashSet::new())?;
-    if apparent.files <= max {
-        return Ok(apparent);
+    let apparent_loss = count_loss(before, after, &mut additions, &HashSet::new(), blocks)?;
+    if apparent_loss.files <= max {
+        return Ok(apparent_loss);
     }
     // Otherwise collect the added files and the active tables, and count again with them.
-    let mut active = ActiveTables::default();
+    let mut active_tables = ActiveTables::default();
     let mut gather = |difference: Difference| {
-        active.note(&difference);
+        active_tables.note(&difference);
         if let Change::Added(entry) = &difference.change {
             additions.add(&difference.path, entry);
         }
         ControlFlow::Continue(())
     };
     let _ = diff(before, after, &blocks.getter(), &mut gather)?;
-    count(&mut additions, &active.finish(|log| matches!(lookup(after, log, &blocks.getter()), Ok(Some(_)))))
+    let tables = active_tables.finish(|log| matches!(lookup(after, log, &blocks.getter()), Ok(Some(_))));
+    count_loss(before, after, &mut additions, &tables, blocks)
+}
+
+/// Counts what `after` replaces or removes of `before`, in one comparison. A removed file is not counted in `files` if
+/// it was renamed to one of `additions`, or lies in one of `tables`.
+fn count_loss(
+    before: Root,
+    after: Root,
+    additions: &mut Additions,
+    tables: &HashSet<RelativePath>,
+    blocks: &BlockStore,
+) -> Result<Loss, ReadError> {
+    let is_in_table = |path: &RelativePath| {
+        std::iter::successors(path.parent(), RelativePath::parent).any(|parent| tables.contains(&parent))
+    };
+    let mut loss = Loss::default();
+    let mut visit = |difference: Difference| {
+        let Some(Difference { path, change }) = difference.ignoring_unknown_digests() else {
+            return ControlFlow::Continue(());
+        };
+        let (entry, is_excused) = match change {
+            Change::Removed(entry) => (entry.clone(), additions.take_rename(&path, &entry) || is_in_table(&path)),
+            Change::Changed { before, what, .. } if what != [Aspect::Mode] => (before, false),
+            _ => return ControlFlow::Continue(()),
+        };
+        loss.files += u64::from(!entry.is_directory() && !is_excused);
+        loss.bytes += entry.totals().bytes;
+        ControlFlow::Continue(())
+    };
+    let compared = diff(before, after, &blocks.getter(), &mut visit);
+    compared.map(|_| loss)
 }
 
 impl CopyTasks {
@@ -147,29 +156,38 @@ impl CopyTasks {
     /// has room to keep. It compares only manifests.
     pub(crate) async fn check_replacements(&self, work: &MigrateWork) -> Result<(), WorkError> {
         let (Task::Mirror { previous_root, .. }, Some(pass)) = (work.task(), &work.pass) else { return Ok(()) };
-        let Some((expected, max)) = pass.replace_limit.clone() else { return Ok(()) };
-        let base = pass.replace_base.as_ref().or(previous_root.as_ref());
-        let roots = (self.core.pulled(base.map(String::as_str)).await?, self.core.pulled(Some(&expected)).await?);
-        let ((Some(before), Some(after)), blocks) = (roots, self.core.blocks.clone()) else { return Ok(()) };
-        let counted = fluvial_runtime::spawn_blocking(move || loss(before, after, max, &blocks)).await;
-        let Loss { files, bytes } = counted
+        let Some((expected_root, max_files)) = pass.replace_limit.clone() else { return Ok(()) };
+        let base_root = pass.replace_base.as_ref().or(previous_root.as_ref());
+        let roots =
+            (self.core.pulled(base_root.map(String::as_str)).await?, self.core.pulled(Some(&expected_root)).await?);
+        let (Some(before), Some(after)) = roots else { return Ok(()) };
+        let blocks = self.core.blocks.clone();
+        let loss_result = fluvial_runtime::spawn_blocking(move || loss(before, after, max_files, &blocks)).await;
+        let Loss { files, bytes } = loss_result
             .map_err(|_| WorkError::Cancelled)?
             .map_err(|error| WorkError::new(Reason::Internal, &error, false))?;
-        // The limit on bytes applies only if the replaced files are to be kept as earlier versions.
-        let (reason, fact) = match pass.spare_bytes {
-            _ if files > max => (
+        let (reason, fact) = if files > max_files {
+            (
                 Reason::TooManyReplacements,
-                format!("{files} files have changed at the source or left it, which is more than the {max} allowed"),
-            ),
-            Some(spare) if bytes > spare && work.keep().is_some() => (
+                format!(
+                    "{files} files have changed at the source or left it, which is more than the {max_files} allowed"
+                ),
+            )
+        } else if let Some(spare_bytes) = pass.spare_bytes
+            && bytes > spare_bytes
+            && work.keep().is_some()
+        {
+            // The limit on bytes applies only if the replaced files are to be kept as earlier versions.
+            (
                 Reason::NoSpace,
                 format!(
                     "the files that it replaces take {}, and the Storage has room to keep {}",
                     human_bytes(bytes),
-                    human_bytes(spare)
+                    human_bytes(spare_bytes)
                 ),
-            ),
-            _ => return Ok(()),
+            )
+        } else {
+            return Ok(());
         };
         let message = format!("{fact}; nothing was changed");
         Err(WorkError::Problem(Problem { reason, message, retrying: false }))

@@ -24,18 +24,18 @@ fn claims(sources: &[Endpoint]) -> Vec<&str> {
 }
 
 impl Core {
-    /// Adds the pods that now use the PVCs in `claims` to `seen`, up to `MAX_NAMED`. Does nothing if the API server
-    /// fails or is slow.
-    async fn add_users(&self, namespace: &str, claims: &[&str], seen: &mut Seen) {
+    /// Adds the pods that now use the PVCs in `claims` to `seen_pods`, up to `MAX_NAMED`. Does nothing if the API
+    /// server fails or is slow.
+    async fn add_users(&self, namespace: &str, claims: &[&str], seen_pods: &mut Seen) {
         let Some(kubernetes) = self.env.kubernetes.as_ref().filter(|_| !claims.is_empty()) else { return };
         let Ok(Some(pods)) = tokio::time::timeout(CHECK_INTERVAL, kubernetes.applications_of(namespace, claims)).await
         else {
             return;
         };
-        let seen = seen.get_or_insert_default();
+        let seen_pods = seen_pods.get_or_insert_default();
         for pod in pods {
-            if seen.len() < MAX_NAMED {
-                seen.insert(pod);
+            if seen_pods.len() < MAX_NAMED {
+                seen_pods.insert(pod);
             }
         }
     }
@@ -49,12 +49,13 @@ impl Core {
         work: &ServeWork,
     ) -> Result<(), WorkError> {
         let claims = claims(&work.sources);
-        let mut seen = None;
-        let mut reported = None;
+        let mut seen_pods = None;
+        let mut last_report = None;
         loop {
-            self.add_users(&work.dataset.namespace, &claims, &mut seen).await;
-            let report = ServeReport { problem: None, source_users: seen.clone() };
-            if reported.replace(report.clone()).as_ref() != Some(&report) {
+            self.add_users(&work.dataset.namespace, &claims, &mut seen_pods).await;
+            let report = ServeReport { problem: None, source_users: seen_pods.clone() };
+            if last_report.as_ref() != Some(&report) {
+                last_report = Some(report.clone());
                 self.publish(id, generation, Report::Serve(report)).await?;
             }
             if claims.is_empty() {
@@ -75,14 +76,14 @@ impl Core {
             return pass.await;
         }
         let namespace = &work.dataset.namespace;
-        let mut seen = None;
+        let mut seen_pods = None;
         let mut report = tokio::select! {
             ended = pass => ended?,
-            never = self.keep_adding_users(namespace, &claims, &mut seen) => match never {},
+            never = self.keep_adding_users(namespace, &claims, &mut seen_pods) => match never {},
         };
-        self.add_users(namespace, &claims, &mut seen).await;
+        self.add_users(namespace, &claims, &mut seen_pods).await;
         if let Report::Migrate(MigrateReport { result: Some(result), .. }) = &mut report {
-            result.source_users = seen;
+            result.source_users = seen_pods;
         }
         Ok(report)
     }

@@ -49,12 +49,13 @@ impl<'a> Stall<'a> {
     /// Resets the time without progress if the pass has advanced or is waiting for archived objects. Returns whether it
     /// was reset.
     fn note_progress(&mut self) -> bool {
-        let stored = self.core.ledger.last_report(self.id);
-        let Some(report) = stored.as_ref().and_then(copy_of) else { return false };
+        let stored_report = self.core.ledger.last_report(self.id);
+        let Some(report) = stored_report.as_ref().and_then(copy_of) else { return false };
         let (most_files, most_bytes) = self.most_done;
-        let done = (report.progress.files_done.max(most_files), report.progress.bytes_done.max(most_bytes));
+        let most_done_now = (report.progress.files_done.max(most_files), report.progress.bytes_done.max(most_bytes));
         let is_restoring = report.problem.as_ref().is_some_and(|problem| problem.reason == Reason::Restoring);
-        let has_advanced = std::mem::replace(&mut self.most_done, done) != done || is_restoring;
+        let has_advanced = most_done_now != self.most_done || is_restoring;
+        self.most_done = most_done_now;
         if has_advanced {
             self.failing_since = None;
             self.silent_since = None;

@@ -157,19 +157,20 @@ impl Tree {
         table: &TableLog,
         outcome: Result<Vec<Relocated>, Error>,
     ) -> Result<Vec<RelocatedTable>, TransferError> {
-        let named = RelocatedTable { path: old_place::shown(&table.directory).to_owned(), ..RelocatedTable::default() };
+        let base_entry =
+            RelocatedTable { path: old_place::shown(&table.directory).to_owned(), ..RelocatedTable::default() };
         match (self.interruption.take(), outcome) {
             (Some(error), _) => Err(error),
             (None, Err(Error(mut why))) => {
                 why.truncate(why.floor_char_boundary(MAX_PROBLEM_BYTES));
-                Ok(vec![RelocatedTable { problem: Some(why), ..named }])
+                Ok(vec![RelocatedTable { problem: Some(why), ..base_entry }])
             }
-            (None, Ok(all)) => Ok(all
+            (None, Ok(relocated_tables)) => Ok(relocated_tables
                 .into_iter()
                 .map(|table| RelocatedTable {
                     metadata: self.target.is_some().then_some(table.metadata),
                     from: Some(table.from),
-                    ..named.clone()
+                    ..base_entry.clone()
                 })
                 .collect()),
         }
@@ -214,24 +215,28 @@ impl Files for Tree {
 }
 
 /// Leaves out the old directories of Iceberg tables that have moved to another directory, since their metadata is out
-/// of date. `tree` creates the file access for each table's thread.
+/// of date. `new_tree` creates the file access for each table's thread.
 async fn without_superseded(
     logs: Vec<TableLog>,
-    tree: &(impl Fn() -> Tree + Sync),
+    new_tree: &(impl Fn() -> Tree + Sync),
 ) -> Result<Vec<TableLog>, WorkError> {
-    let has_several = logs.iter().filter(|log| log.is_iceberg).count() > 1;
+    let has_several_iceberg_tables = logs.iter().filter(|log| log.is_iceberg).count() > 1;
     let identify = |log: TableLog| {
-        let tree = tree();
+        let tree = new_tree();
         let thread = fluvial_runtime::spawn_blocking(move || {
-            let identity = if has_several && log.is_iceberg { tree.identify(&log)? } else { None };
+            let identity = if has_several_iceberg_tables && log.is_iceberg { tree.identify(&log)? } else { None };
             Ok::<_, TransferError>((log, identity))
         });
         async move { Ok::<_, WorkError>(thread.await.map_err(|error| WorkError::new(Reason::Internal, &error, false))??) }
     };
-    let identified: Vec<_> = stream::iter(logs).map(identify).buffered(CONCURRENT_TABLES).try_collect().await?;
-    let all: Vec<Identity> = identified.iter().filter_map(|(_, identity)| identity.clone()).collect();
-    let is_superseded = |own: &Identity| all.iter().any(|other| own.is_superseded_by(other));
-    Ok(identified.into_iter().filter(|(_, own)| !own.as_ref().is_some_and(is_superseded)).map(|(log, _)| log).collect())
+    let identified_logs: Vec<_> = stream::iter(logs).map(identify).buffered(CONCURRENT_TABLES).try_collect().await?;
+    let identities: Vec<Identity> = identified_logs.iter().filter_map(|(_, identity)| identity.clone()).collect();
+    let is_superseded = |identity: &Identity| identities.iter().any(|other| identity.is_superseded_by(other));
+    Ok(identified_logs
+        .into_iter()
+        .filter(|(_, identity)| !identity.as_ref().is_some_and(is_superseded))
+        .map(|(log, _)| log)
+        .collect())
 }
 
 /// The row of the file report for a table: which metadata file to register, or why the table was not relocated.
@@ -265,13 +270,13 @@ impl CopyTasks {
         secrets: &Secrets,
         cancel: &CancellationToken,
     ) -> Result<Report, WorkError> {
-        // `checked` is the root of the version whose tables were last checked, if any.
-        let checked = match work.relocation() {
+        let last_checked_root = match work.relocation() {
             None => return pass.await,
             Some(Relocation::Warn) => None,
             Some(Relocation::Check { checked }) => checked.as_ref(),
             Some(Relocation::Write { report }) => {
-                let Findings { tables, .. } = self.process_tables(work, &[], secrets, cancel).await?;
+                let foreign_paths: &[String] = &[];
+                let Findings { tables, .. } = self.process_tables(work, foreign_paths, secrets, cancel).await?;
                 let files = self.extend_report(report.as_deref(), &tables).await?;
                 return Ok(Report::Migrate(MigrateReport {
                     pass: work.pass_number(),
@@ -288,7 +293,7 @@ impl CopyTasks {
         // Check after a dry run, and after a finished pass whose version has not been checked yet.
         if let Report::Migrate(MigrateReport { phase, version, result: Some(result), .. }) = &mut report
             && (work.is_dry_run()
-                || (*phase == MigratePhase::Done && version.as_ref().map(|version| &version.root) != checked))
+                || (*phase == MigratePhase::Done && version.as_ref().map(|version| &version.root) != last_checked_root))
             && (result.has_metadata || !work.only_warns_of_tables())
         {
             let Findings { tables, warnings } = self.process_tables(work, &result.foreign, secrets, cancel).await?;
@@ -318,21 +323,24 @@ impl CopyTasks {
         };
         // List the dataset, and find the logs of its tables and its other metadata files.
         let scratch = self.core.blocks.scratch()?;
-        let file = scratch.path().join("tables");
-        let listing =
-            cancel.run_until_cancelled(Listing::of_sources(&file, &mounts)).await.ok_or(WorkError::Cancelled)??;
-        let crashed = |error| WorkError::new(Reason::Internal, &error, false);
-        let listed = listing.clone();
+        let listing_file = scratch.path().join("tables");
+        let listing = cancel
+            .run_until_cancelled(Listing::of_sources(&listing_file, &mounts))
+            .await
+            .ok_or(WorkError::Cancelled)??;
+        let crash_error = |error| WorkError::new(Reason::Internal, &error, false);
+        let thread_listing = listing.clone();
         let foreign = foreign.to_vec();
-        let find =
-            move || listed.metadata(old_place::MAX_FILES, |path| foreign.iter().any(|other| is_within(path, other)));
+        let find_metadata = move || {
+            thread_listing.metadata(old_place::MAX_FILES, |path| foreign.iter().any(|other| is_within(path, other)))
+        };
         let Metadata { mut logs, others, unlisted } =
-            fluvial_runtime::spawn_blocking(find).await.map_err(crashed)??;
+            fluvial_runtime::spawn_blocking(find_metadata).await.map_err(crash_error)??;
         logs.retain(|table| !(table.is_iceberg && work.only_warns_of_tables()));
         // Dropping a future does not stop its thread. So the guard cancels the remaining threads when this function
         // returns, as it does at the first failure.
         let cancel = cancel.child_token();
-        let _stop = cancel.clone().drop_guard();
+        let _cancel_on_return = cancel.clone().drop_guard();
         // Each table is processed on a thread of its own, which needs its own `Tree`.
         let tree = || Tree {
             listing: listing.clone(),
@@ -345,17 +353,18 @@ impl CopyTasks {
         let logs = without_superseded(logs, &tree).await?;
         let process = |table: TableLog| {
             let tree = tree();
-            let place = work.target.clone();
-            let thread = fluvial_runtime::spawn_blocking(move || tree.process(table, &place));
-            async move { Ok::<_, WorkError>(thread.await.map_err(crashed)??) }
+            let target_endpoint = work.target.clone();
+            let thread = fluvial_runtime::spawn_blocking(move || tree.process(table, &target_endpoint));
+            async move { Ok::<_, WorkError>(thread.await.map_err(crash_error)??) }
         };
         let processed: Vec<_> = stream::iter(logs).map(process).buffered(CONCURRENT_TABLES).try_collect().await?;
         let mut warnings = Vec::new();
         // Other metadata is not rewritten, so warn of the files that still name the dataset's old location.
         if !work.writes_tables()
-            && let Some(old) = old_place::spellings(work)
+            && let Some(old_spellings) = old_place::spellings(work)
         {
-            let search = cancel.run_until_cancelled(Box::pin(old_place::search(&old, &mounts, others, unlisted)));
+            let search =
+                cancel.run_until_cancelled(Box::pin(old_place::search(&old_spellings, &mounts, others, unlisted)));
             warnings = search.await.ok_or(WorkError::Cancelled)??;
         }
         if work.target.uri.is_object_store() {
@@ -364,21 +373,22 @@ impl CopyTasks {
         Ok(Findings { tables: processed.into_iter().flat_map(|processed| processed.tables).collect(), warnings })
     }
 
-    /// Adds a row for each table to the file report with the root `earlier`, and uploads the result to the hub.
-    async fn extend_report(&self, earlier: Option<&str>, tables: &[RelocatedTable]) -> Result<Summary, WorkError> {
-        let earlier = self.core.pulled(earlier).await?;
+    /// Adds a row for each table to the file report at `earlier_root`, and uploads the result to the hub.
+    async fn extend_report(&self, earlier_root: Option<&str>, tables: &[RelocatedTable]) -> Result<Summary, WorkError> {
+        let earlier_root = self.core.pulled(earlier_root).await?;
         let store = self.core.blocks.clone();
-        let added: Vec<_> = tables.iter().map(report_row).collect();
-        let written = fluvial_runtime::spawn_blocking(move || {
-            let lines = earlier.into_iter().flat_map(|root| file_report::read(root, store.getter()));
+        let table_rows: Vec<_> = tables.iter().map(report_row).collect();
+        let thread = fluvial_runtime::spawn_blocking(move || {
+            let lines = earlier_root.into_iter().flat_map(|root| file_report::read(root, store.getter()));
             let rows = lines.map(|line| {
                 let line = line.map_err(|source| TransferError::Manifest { op: "read a report", source })?;
                 serde_json::from_str(&line).map_err(|error| TransferError::Build { why: error.to_string() })
             });
-            file_report::write(rows.chain(added.into_iter().map(Ok)), |_, bytes| store.put(&bytes).map(drop))
+            file_report::write(rows.chain(table_rows.into_iter().map(Ok)), |_, bytes| store.put(&bytes).map(drop))
         });
-        let written = written.await.map_err(|_| WorkError::Cancelled)?;
-        let summary = written.map_err(|error| WorkError::new(Reason::Internal, &error, false))?.unwrap_or_default();
+        let write_result = thread.await.map_err(|_| WorkError::Cancelled)?;
+        let summary =
+            write_result.map_err(|error| WorkError::new(Reason::Internal, &error, false))?.unwrap_or_default();
         blocks::push_report(&self.core.link, &self.core.blocks, &summary).await?;
         Ok(summary)
     }

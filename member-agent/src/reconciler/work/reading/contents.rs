@@ -31,19 +31,19 @@ impl ContentsTasks {
         let sources = Sources::new(mounts, budget, cancel);
         let cache = core.blocks.scan_listing(&format!("{} {:?}", work.dataset.uid, work.task))?;
         let store = core.blocks.clone();
-        let owned = work.clone();
-        let read = fluvial_runtime::spawn_blocking(move || {
+        let thread_work = work.clone();
+        let thread = fluvial_runtime::spawn_blocking(move || {
             let _permit = permit;
-            run(&owned, &Request { root, blocks: &store, cache: &cache, basis: &owned.basis }, &sources)
+            run(&thread_work, &Request { root, blocks: &store, cache: &cache, basis: &thread_work.basis }, &sources)
         });
-        let read = read.await.map_err(|error| WorkError::new(Reason::Internal, &error, false))?;
-        let (result, report) = read.map_err(|error| match error {
+        let outcome = thread.await.map_err(|error| WorkError::new(Reason::Internal, &error, false))?;
+        let (result_root, report) = outcome.map_err(|error| match error {
             Error::Transfer(error) => error.into(),
             Error::Cancelled => WorkError::Cancelled,
             error => WorkError::new(Reason::Internal, &error, true),
         })?;
-        blocks::push(&core.link, &core.blocks, result, &work.dataset.namespace).await?;
-        Ok(Report::Contents(ContentsReport { result_root: Some(result.to_string()), ..report }))
+        blocks::push(&core.link, &core.blocks, result_root, &work.dataset.namespace).await?;
+        Ok(Report::Contents(ContentsReport { result_root: Some(result_root.to_string()), ..report }))
     }
 }
 

@@ -89,26 +89,27 @@ impl Inspections {
     fn begin(self: &Arc<Self>, Inspect { id, inspection, secrets, .. }: Inspect) -> Result<Arc<Running>, Problem> {
         let inspection: Inspection = serde_json::from_slice(&inspection)
             .map_err(|error| problem(Reason::Unsupported, &format!("this agent does not know the request: {error}")))?;
-        let mut all = self.running();
-        if all.len() >= MAX_INSPECTIONS {
+        let mut running_by_id = self.running();
+        if running_by_id.len() >= MAX_INSPECTIONS {
             return Err(problem(Reason::Busy, "it is examining too many locations at once; try again"));
         }
-        let running = all.entry(id.clone()).or_default().clone();
-        let own = running.clone();
+        let running = running_by_id.entry(id.clone()).or_default().clone();
+        let task_state = running.clone();
         let inspections = self.clone();
         fluvial_runtime::spawn(async move {
             let secrets = Secrets(secrets.into_iter().collect());
             let work = async {
-                let result = Box::pin(inspections.run(inspection, secrets, &own.stop)).await.map_err(into_problem);
-                own.result.send_replace(json!(result).to_string().into());
+                let result =
+                    Box::pin(inspections.run(inspection, secrets, &task_state.stop)).await.map_err(into_problem);
+                task_state.result.send_replace(json!(result).to_string().into());
                 // Keep the result, because the reply that carries it may get lost.
                 std::future::pending::<()>().await;
             };
-            let abandoned = async { while timeout(IDLE_TIMEOUT, own.polled.notified()).await.is_ok() {} };
+            let abandoned = async { while timeout(IDLE_TIMEOUT, task_state.polled.notified()).await.is_ok() {} };
             tokio::select! {
                 () = work => {}
-                () = abandoned => own.stop.cancel(),
-                () = own.stop.cancelled() => {}
+                () = abandoned => task_state.stop.cancel(),
+                () = task_state.stop.cancelled() => {}
             }
             inspections.running().remove(&id);
         });

@@ -30,9 +30,10 @@ impl ScanTasks {
         secrets: &Secrets,
         cancel: &CancellationToken,
     ) -> Result<Report, WorkError> {
-        let last = assignment.and_then(|id| self.core.ledger.last_report(id)).map(|last| last.report);
+        let last_report =
+            assignment.and_then(|id| self.core.ledger.last_report(id)).map(|last_report| last_report.report);
         let has_failed =
-            matches!(last, Some(Report::Scan(ScanReport { problem: Some(problem), .. })) if problem.retrying);
+            matches!(last_report, Some(Report::Scan(ScanReport { problem: Some(problem), .. })) if problem.retrying);
         let mut mounts =
             self.core.open(&work.dataset, &locate::mounts(&work.sources, secrets, &self.core.env.transfer)?)?;
         if work.allow_empty {
@@ -45,17 +46,17 @@ impl ScanTasks {
         if has_failed {
             failover::check_reachable(&mounts).await?;
         }
-        let (found, top_mode) = {
+        let (scanned, top_mode) = {
             let _permit = self.core.scan_permits.take(&work.dataset.namespace).await;
             let stops_after = work.leaves_objects.then(|| work.stops_after.unwrap_or(LARGE_LISTING));
             let scan = scan_or_list(&mounts, &self.core.blocks, history, stops_after, cancel.clone());
             // The top directory's mode is read concurrently. An error from that is held back until the scan has ended,
             // because the scan's error explains more.
-            let both = async {
+            let scan_and_top_mode = async {
                 tokio::try_join!(scan, async { Ok(fluvial_transfer::records::listing::top_mode(&mounts).await) })
             };
             tokio::select! {
-                found = Box::pin(both) => found?,
+                scanned = Box::pin(scan_and_top_mode) => scanned?,
                 error = Box::pin(failover::silence(&mounts)) => return Err(error.into()),
             }
         };
@@ -63,15 +64,15 @@ impl ScanTasks {
         let request = work.request.clone();
         let top_mode = top_mode?.filter(|mode| *mode != fluvial_model::manifest::DIRECTORY_MODE);
         // A scan that only listed the sources has totals but no manifest to upload.
-        let found = match found {
-            Scanned::Complete(found) => found,
+        let complete_scan = match scanned {
+            Scanned::Complete(complete_scan) => complete_scan,
             Scanned::Listed(totals) => {
-                let listed = Some(report::totals(totals));
+                let listed_totals = Some(report::totals(totals));
                 let folders = self.core.find_folders(&work.folders, &work.sources).await?;
                 return Ok(Report::Scan(ScanReport {
                     generation,
                     request,
-                    listed,
+                    listed: listed_totals,
                     top_mode,
                     folders,
                     ..ScanReport::default()
@@ -79,26 +80,27 @@ impl ScanTasks {
             }
         };
         // The report names these blocks only by their roots, so the hub must have them before it gets the report.
-        blocks::push(&self.core.link, &self.core.blocks, found.root, &work.dataset.namespace).await?;
-        if let Some(carried) = found.carried {
-            blocks::push(&self.core.link, &self.core.blocks, carried.root, &work.dataset.namespace).await?;
+        blocks::push(&self.core.link, &self.core.blocks, complete_scan.root, &work.dataset.namespace).await?;
+        if let Some(carried_digests) = complete_scan.carried {
+            blocks::push(&self.core.link, &self.core.blocks, carried_digests.root, &work.dataset.namespace).await?;
         }
-        blocks::push_report(&self.core.link, &self.core.blocks, &found.skipped).await?;
-        let totals = report::totals(found.totals);
-        let version = Version { root: found.root.to_string(), totals, digested: found.digested };
+        blocks::push_report(&self.core.link, &self.core.blocks, &complete_scan.skipped).await?;
+        let totals = report::totals(complete_scan.totals);
+        let version = Version { root: complete_scan.root.to_string(), totals, digested: complete_scan.digested };
         Ok(Report::Scan(ScanReport {
             generation,
             request,
             found: Some(version),
             listed: None,
-            has_rewrites: found.has_rewrites,
-            listed_as: found.listed_root.map(|root| root.to_string()),
-            known_digests: found
-                .carried
-                .map(|carried| KnownDigests { root: carried.root.to_string(), missing: carried.missing }),
+            has_rewrites: complete_scan.has_rewrites,
+            listed_as: complete_scan.listed_root.map(|root| root.to_string()),
+            known_digests: complete_scan.carried.map(|carried_digests| KnownDigests {
+                root: carried_digests.root.to_string(),
+                missing: carried_digests.missing,
+            }),
             problem: None,
-            skipped: found.skipped.line(),
-            files: found.skipped.non_empty(),
+            skipped: complete_scan.skipped.line(),
+            files: complete_scan.skipped.non_empty(),
             folders: self.core.find_folders(&work.folders, &work.sources).await?,
             top_mode,
         }))
@@ -111,29 +113,37 @@ impl ScanTasks {
         work: &ScanWork,
         has_all_sources: bool,
     ) -> Result<ScanHistory, WorkError> {
-        let current = self.core.pulled_all(work.current_root.as_slice(), work.changes.is_some()).await?.pop();
+        let current_root = self.core.pulled_all(work.current_root.as_slice(), work.changes.is_some()).await?.pop();
         // The version tags of files in an engine's mount change whenever the engine is mounted again, so a saved
         // listing of them is of no use.
         let has_stable_tags = !work.sources.iter().any(|source| source.uri.is_engine());
         // The saved listing is named after the dataset and its sources, so that changed sources get a new one.
-        let place = |source: &Endpoint| {
+        let describe_source = |source: &Endpoint| {
             let metadata = source.options.get("metadata").map(|value| format!(" {value}")).unwrap_or_default();
             format!("{} {} {}{metadata}", source.path, source.uri, source.server())
         };
-        let places: Vec<_> = work.sources.iter().map(place).collect();
-        let listing = self.core.blocks.scan_listing(&format!("{} {}", work.dataset.uid, places.join(" ")))?;
+        let source_descriptions: Vec<_> = work.sources.iter().map(describe_source).collect();
+        let listing_file =
+            self.core.blocks.scan_listing(&format!("{} {}", work.dataset.uid, source_descriptions.join(" ")))?;
         // The saved listing refers to the sources by number. If an empty source has been left out, the numbers no
         // longer match, so the scan must list everything.
         let changes = if has_all_sources { work.changes.clone() } else { None };
         let changes = changes.and_then(|(root, prefixes)| Some((root.parse().ok()?, prefixes)));
-        let jobs = self.journal.jobs_beginning_with(&migrate::mirror_jobs(&work.dataset))?;
+        let mirror_jobs = self.journal.jobs_beginning_with(&migrate::mirror_jobs(&work.dataset))?;
         // After a cutover, the source is a former mirror, and the job that wrote it knows its files.
-        let writer = work.sources.first().map(|source| migrate::mirror_job(&work.dataset, source));
-        let writer = writer.filter(|writer| jobs.contains(writer));
-        let copied = Some(Copied { journal: self.journal.clone(), jobs, writer });
-        let listing = (has_stable_tags && assignment.is_some()).then_some(listing);
-        let digests = if listing.is_some() { Box::pin(self.known_digests(work)).await } else { None };
-        Ok(ScanHistory { listing, current, changes, copied, generation: work.generation, digests })
+        let writer_job = work.sources.first().map(|source| migrate::mirror_job(&work.dataset, source));
+        let writer_job = writer_job.filter(|writer_job| mirror_jobs.contains(writer_job));
+        let copied = Some(Copied { journal: self.journal.clone(), jobs: mirror_jobs, writer: writer_job });
+        let listing_file = (has_stable_tags && assignment.is_some()).then_some(listing_file);
+        let digests = if listing_file.is_some() { Box::pin(self.known_digests(work)).await } else { None };
+        Ok(ScanHistory {
+            listing: listing_file,
+            current: current_root,
+            changes,
+            copied,
+            generation: work.generation,
+            digests,
+        })
     }
 
     /// Fetches the earlier manifest whose digests the scan can reuse, and returns it with its generation. `None` if
@@ -153,9 +163,9 @@ impl ScanTasks {
     /// Unfinished reports are published meanwhile.
     pub(crate) async fn scan_elsewhere(&self, id: &str, generation: u64, work: &ScanWork) -> Result<Report, WorkError> {
         let nodes = &self.core.env.nodes;
-        let mut changed = nodes.changed();
+        let mut node_changes = nodes.changed();
         loop {
-            changed.borrow_and_update();
+            node_changes.borrow_and_update();
             let Some(node) = nodes.scanner(work) else {
                 let message =
                     "no node that the Dataset's nodeAffinity allows is connected to list the host directory".to_owned();
@@ -176,7 +186,7 @@ impl ScanTasks {
                     _ => self.core.publish(id, generation, Report::Scan(report)).await?,
                 }
             }
-            if changed.changed().await.is_err() {
+            if node_changes.changed().await.is_err() {
                 return Err(WorkError::Cancelled);
             }
         }

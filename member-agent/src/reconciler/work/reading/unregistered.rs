@@ -83,36 +83,36 @@ impl Locations {
     /// survive a later failure or timeout.
     async fn examine(
         &self,
-        end: &Endpoint,
+        endpoint: &Endpoint,
         checks: Option<Checks>,
         secrets: Secrets,
         probed: &mut Probed,
     ) -> Result<(), WorkError> {
-        let mut location = self.admitted(end, checks.is_some(), secrets).await?;
+        let mut location = self.admitted(endpoint, checks.is_some(), secrets).await?;
         probed.settings = location.settings().await?;
         location.options.extend(probed.settings.clone());
         let Some(checks) = checks else {
-            let found = ends::source(&location, &*self.open(location.clone())?.backend).await?;
-            probed.is_file = found.is_file;
-            probed.has_versions_directory = found.has_versions_directory;
+            let findings = ends::source(&location, &*self.open(location.clone())?.backend).await?;
+            probed.is_file = findings.is_file;
+            probed.has_versions_directory = findings.has_versions_directory;
             return Ok(());
         };
-        let found = ends::target(&location).await?;
-        probed.is_file = found.is_file;
-        probed.may_be_file = found.may_be_file;
-        probed.may_use_parent = found.may_use_parent;
-        if !checks.writes || end.uri.is_folder() {
+        let findings = ends::target(&location).await?;
+        probed.is_file = findings.is_file;
+        probed.may_be_file = findings.may_be_file;
+        probed.may_use_parent = findings.may_use_parent;
+        if !checks.writes || endpoint.uri.is_folder() {
             return Ok(());
         }
         // Write and delete a test file. A refused deletion is an error only if the caller needs to delete.
-        let written = fluvial_transfer::probe(&location, Access::Write).await;
+        let write_result = fluvial_transfer::probe(&location, Access::Write).await;
         probed.cannot_delete = matches!(
-            written,
+            write_result,
             Err(TransferError::Denied { op: "remove", .. }
                 | TransferError::Refused { op: "remove", .. }
                 | TransferError::Server { op: "remove", status: 400..=499, .. })
         );
-        if probed.cannot_delete && !checks.deletes { Ok(()) } else { Ok(written?) }
+        if probed.cannot_delete && !checks.deletes { Ok(()) } else { Ok(write_result?) }
     }
 
     /// Checks that this agent may read an endpoint, and resolves it to a location.
@@ -140,13 +140,13 @@ impl Locations {
         if !recursive && (source.uri.is_folder() || source.uri.scheme() == "sftp") {
             source.filter.exclude.push("/*/*".to_owned());
         }
-        let key =
+        let cache_key =
             |token: &Option<String>| blake3::hash(json!([source, secrets, recursive, token]).to_string().as_bytes());
-        let invalid = || WorkError::Problem(problem(Reason::Invalid, "list.after must be the `next` of a page"));
+        let invalid_token = || WorkError::Problem(problem(Reason::Invalid, "list.after must be the `next` of a page"));
         let last_path = |token: &String| RelativePath::parse(token.split_once('/')?.1).ok();
-        let mut after = token.as_ref().map(|token| last_path(token).ok_or_else(invalid)).transpose()?;
+        let mut previous_path = token.as_ref().map(|token| last_path(token).ok_or_else(invalid_token)).transpose()?;
         // Continue the cached listing for this token, or else list the location again.
-        let entries = match self.listings.remove(&key(&token)) {
+        let entries = match self.listings.remove(&cache_key(&token)) {
             Some((_, entries)) => entries,
             None => {
                 let mount = self.open(self.readable(&source, secrets.clone()).await?)?;
@@ -155,24 +155,24 @@ impl Locations {
         };
         // Fill the page. The last page has no token, and names the skipped files.
         let mut page = ListPage::default();
-        let mut bytes = 0;
-        while bytes < PAGE_BYTES {
-            let rows = entries.page(after.clone()).await?;
+        let mut page_bytes = 0;
+        while page_bytes < PAGE_BYTES {
+            let rows = entries.page(previous_path.clone()).await?;
             if rows.is_empty() {
                 return Ok(ListPage { skipped: entries.skipped.clone(), ..page });
             }
             for row in rows {
                 let item = item(&row, entries.has_modes);
-                bytes += item.to_string().len();
+                page_bytes += item.to_string().len();
                 page.items.push(item);
-                after = Some(row.path);
-                if bytes >= PAGE_BYTES {
+                previous_path = Some(row.path);
+                if page_bytes >= PAGE_BYTES {
                     break;
                 }
             }
         }
-        page.next = after.map(|path| format!("{:016x}/{path}", rand::random::<u64>()));
-        self.keep(key(&page.next), entries);
+        page.next = previous_path.map(|path| format!("{:016x}/{path}", rand::random::<u64>()));
+        self.keep(cache_key(&page.next), entries);
         Ok(page)
     }
 
@@ -194,11 +194,12 @@ impl Locations {
         secrets: Secrets,
     ) -> Result<Comparison, WorkError> {
         let core = &self.requests.core;
-        let from = self.readable(&source, secrets.clone()).await?;
-        let to = self.readable(&target, secrets).await?;
-        let source = self.open(from.clone())?;
-        let target = self.open(to.clone())?;
-        let are_files = ends::is_file(&from, &*source.backend).await? && ends::is_file(&to, &*target.backend).await?;
+        let source_location = self.readable(&source, secrets.clone()).await?;
+        let target_location = self.readable(&target, secrets).await?;
+        let source = self.open(source_location.clone())?;
+        let target = self.open(target_location.clone())?;
+        let are_files = ends::is_file(&source_location, &*source.backend).await?
+            && ends::is_file(&target_location, &*target.backend).await?;
         let _permit = self.comparisons.acquire().await.map_err(|_| WorkError::Cancelled)?;
         let (equal, report) = Box::pin(contents::compare(&source, &target, are_files, &core.blocks)).await?;
         blocks::push_report(&core.link, &core.blocks, &report).await?;

@@ -164,11 +164,11 @@ impl Watcher<'_> {
         remark: Option<String>,
     ) -> Result<Interruption, WorkError> {
         let sources = self.work.sources.clone();
-        let events = inbox.clone();
-        let mut next = blocking(move || Watch::start(&sources, &places, events)).await?;
+        let watch_inbox = inbox.clone();
+        let mut watch_result = blocking(move || Watch::start(&sources, &places, watch_inbox)).await?;
         let mut report = WatchReport { remark, ..new_session() };
         loop {
-            let mut watch = match next {
+            let mut watch = match watch_result {
                 Ok(watch) => watch,
                 Err(why) => return Ok(Interruption::Failed(why)),
             };
@@ -178,22 +178,24 @@ impl Watcher<'_> {
                 interruption = watch.interruptions.recv() => return Ok(interruption.unwrap_or(Interruption::Replaced)),
                 batch = inbox.next() => report.push(batch),
             }
-            next = blocking(move || watch.caught_up()).await?;
+            watch_result = blocking(move || watch.caught_up()).await?;
         }
     }
 
     /// Reads the notification queue of each source, and reports the changed paths. If queues fail, the report has the
     /// problem of the first of them. Returns only with an error.
     async fn read_queues(&self) -> Result<Infallible, WorkError> {
-        let (problems, mut latest) = watch::channel(vec![None; self.work.sources.len()]);
+        let (problems, mut latest_problems) = watch::channel(vec![None; self.work.sources.len()]);
         let inbox = Arc::<Inbox>::default();
         let mut readers = Vec::new();
-        for (at, source) in self.work.sources.iter().enumerate() {
+        for (index, source) in self.work.sources.iter().enumerate() {
             let queue =
                 Queue::open(&locate::location_for(Access::Read, source, self.secrets, &self.core.env.transfer)?)?;
             let subscriber = Subscriber::new(queue, source.clone(), inbox.clone());
             let problems = &problems;
-            readers.push(read_queue(subscriber, move |problem| problems.send_modify(|all| all[at] = problem)));
+            readers.push(read_queue(subscriber, move |problem| {
+                problems.send_modify(|problem_by_source| problem_by_source[index] = problem);
+            }));
         }
         let mut readers = futures::future::join_all(readers);
         let mut report = new_session();
@@ -201,9 +203,9 @@ impl Watcher<'_> {
             tokio::select! {
                 _ = &mut readers => return Err(WorkError::Cancelled),
                 batch = inbox.next() => report.push(batch),
-                _ = latest.changed() => {}
+                _ = latest_problems.changed() => {}
             }
-            report.problem = latest.borrow().iter().flatten().next().cloned();
+            report.problem = latest_problems.borrow().iter().flatten().next().cloned();
             self.publish(report.clone()).await?;
         }
     }
@@ -254,15 +256,15 @@ async fn read_queue(subscriber: Arc<Subscriber>, on_attempt: impl Fn(Option<Prob
     // The first call does not wait for messages, so that users see immediately whether the queue can be read.
     let mut wait_seconds = 0;
     loop {
-        let began = Instant::now();
+        let started_at = Instant::now();
         match Box::pin(subscriber.pull(wait_seconds)).await {
-            Ok(has_any) => {
+            Ok(has_messages) => {
                 on_attempt(None);
                 backoff = new_backoff();
                 wait_seconds = QUEUE_WAIT_SECONDS;
-                if !has_any {
+                if !has_messages {
                     // Avoid a busy loop if the server answers immediately instead of waiting for messages.
-                    tokio::time::sleep_until(began + MIN_DELAY).await;
+                    tokio::time::sleep_until(started_at + MIN_DELAY).await;
                 }
             }
             Err(error) => {
