@@ -78,16 +78,16 @@ impl Sources {
     /// Adds the number of assignments of each kind, and how many of them report a fault.
     fn assignments(&self, scrape: &mut Scrape) {
         let entries = self.ledger.with_prefix("");
-        let mut all = BTreeMap::<&str, u64>::new();
-        let mut failing = BTreeMap::<&str, u64>::new();
+        let mut total_by_kind = BTreeMap::<&str, u64>::new();
+        let mut failing_by_kind = BTreeMap::<&str, u64>::new();
         for entry in entries.iter().filter(|entry| !entry.assignment.unassigned) {
             // Every id begins with the kind of its work.
             let kind = entry.assignment.id.split('/').next().unwrap_or_default();
-            let fails = entry.last_report.as_ref().is_some_and(|stored| has_problem(&stored.report));
-            *all.entry(kind).or_default() += 1;
-            *failing.entry(kind).or_default() += u64::from(fails);
+            let is_failing = entry.last_report.as_ref().is_some_and(|stored| has_problem(&stored.report));
+            *total_by_kind.entry(kind).or_default() += 1;
+            *failing_by_kind.entry(kind).or_default() += u64::from(is_failing);
         }
-        for (family, counts) in [(families::ASSIGNMENTS, all), (families::FAILING, failing)] {
+        for (family, counts) in [(families::ASSIGNMENTS, total_by_kind), (families::FAILING, failing_by_kind)] {
             counts.into_iter().for_each(|(kind, count)| scrape.sample(&family, &[kind], count));
         }
     }
@@ -96,13 +96,14 @@ impl Sources {
     async fn cache(&self, scrape: &mut Scrape) {
         // An error is ignored here, because the agent's periodic report about itself logs it.
         let nodes = self.engine.usage().await.unwrap_or_default();
-        let mut used = BTreeMap::<&str, u128>::new();
-        let mut capacity = BTreeMap::<&str, u128>::new();
+        let mut used_by_medium = BTreeMap::<&str, u128>::new();
+        let mut capacity_by_medium = BTreeMap::<&str, u128>::new();
         for tier in nodes.iter().flat_map(|node| &node.media) {
-            *used.entry(&tier.medium).or_default() += u128::from(tier.cached_bytes);
-            *capacity.entry(&tier.medium).or_default() += u128::from(tier.capacity_bytes);
+            *used_by_medium.entry(&tier.medium).or_default() += u128::from(tier.cached_bytes);
+            *capacity_by_medium.entry(&tier.medium).or_default() += u128::from(tier.capacity_bytes);
         }
-        for (family, sizes) in [(families::CACHE_USED, used), (families::CACHE_CAPACITY, capacity)] {
+        for (family, sizes) in [(families::CACHE_USED, used_by_medium), (families::CACHE_CAPACITY, capacity_by_medium)]
+        {
             sizes.into_iter().for_each(|(medium, bytes)| scrape.sample(&family, &[medium], bytes));
         }
     }

@@ -100,10 +100,11 @@ async fn open_parts(
     engines: Engines,
     senders: &UplinkSenders,
 ) -> Result<(Parts, MachineSockets), StartError> {
-    let to_open = config.clone();
+    let thread_config = config.clone();
     let nodes = senders.sharing.subscribe();
-    let opened =
-        fluvial_runtime::spawn_blocking(move || disk::open(to_open, nodes)).await.map_err(|_| StartError::Ending)??;
+    let opened = fluvial_runtime::spawn_blocking(move || disk::open(thread_config, nodes))
+        .await
+        .map_err(|_| StartError::Ending)??;
 
     let uplink_state = senders.state.subscribe();
     let is_refused = move || matches!(*uplink_state.borrow(), UplinkState::Revoked { .. });
@@ -114,9 +115,9 @@ async fn open_parts(
         Some(platform) => {
             let ledger = opened.ledger.clone();
             let workers = opened.workers.clone();
-            let connected =
+            let connect_result =
                 Kubernetes::new(platform, &opened.agent.cluster, &config.data_dir, ledger, link, workers).await;
-            Some(connected.map_err(StartError::Kubernetes)?)
+            Some(connect_result.map_err(StartError::Kubernetes)?)
         }
         None => None,
     };
@@ -132,10 +133,10 @@ async fn serve(
     port: Option<Port>,
     read_server: Option<reads::Server>,
 ) -> Result<RunningAgent, StartError> {
-    let state = senders.state.subscribe();
+    let uplink_state = senders.state.subscribe();
     let cancel = parts.cancel.clone();
     let profile = parts.profile(port.as_ref());
-    let reported = watch::Sender::new(profile.describe().await);
+    let agent_report = watch::Sender::new(profile.describe().await);
     let server = match port {
         Some(port) => Some(port.serve(parts.peers.handler.clone()).map_err(StartError::Serve)?),
         None => None,
@@ -152,15 +153,15 @@ async fn serve(
         tasks.spawn(server.run(files.clone(), parts.machine.stores.link.clone(), cancel.clone()).boxed());
     }
     if let Some(config) = parts.config.metrics.clone() {
-        let sources = parts.metrics_sources(state.clone(), files.clone());
+        let sources = parts.metrics_sources(uplink_state.clone(), files.clone());
         let endpoint = Endpoint::open(config, sources).await.map_err(StartError::Metrics)?;
         tasks.spawn(endpoint.run(cancel.clone()).boxed());
     }
     // Start the connection to the hub, the tasks of this machine, the Kubernetes operator and the reconciler.
-    let uplink = parts.uplink(senders, reported.subscribe(), files);
+    let uplink = parts.uplink(senders, agent_report.subscribe(), files);
     let runner = Runner::new(dispatcher);
     tasks.spawn(uplink.run().boxed());
-    tasks.spawn(profile.keep(reported, cancel.clone()).boxed());
+    tasks.spawn(profile.keep(agent_report, cancel.clone()).boxed());
     spawn_machine_tasks(&mut tasks, &parts, sockets);
     if let Some(kubernetes) = parts.kubernetes.clone() {
         let cancel = cancel.clone();
@@ -178,7 +179,7 @@ async fn serve(
         agent: opened.agent,
         cancel,
         tasks,
-        state,
+        state: uplink_state,
         mounts: machine.mounts,
         mounts_end: config.mounts_end,
         engines: machine.engines,
@@ -202,12 +203,12 @@ fn spawn_machine_tasks(tasks: &mut JoinSet<()>, parts: &Parts, sockets: MachineS
         move |mount: &str| ledger.has_mount(mount) || volumes.has_mount(mount)
     };
     tasks.spawn(mounts.clone().run(sockets.mounts, is_assigned, cancel.clone()).boxed());
-    let tracking = fluvial_runtime::clock::track(parts.opened.dir.path());
-    tasks.spawn(cancel.clone().run_until_cancelled_owned(tracking).map(drop).boxed());
-    let garbage = garbage::run(stores.clone(), parts.opened.journal.clone(), mounts.clone());
-    tasks.spawn(cancel.clone().run_until_cancelled_owned(garbage).map(drop).boxed());
-    let in_pods = volumes.clone();
-    let metering = stores.meter.clone().run(move || in_pods.datasets());
+    let clock_tracking = fluvial_runtime::clock::track(parts.opened.dir.path());
+    tasks.spawn(cancel.clone().run_until_cancelled_owned(clock_tracking).map(drop).boxed());
+    let garbage_collection = garbage::run(stores.clone(), parts.opened.journal.clone(), mounts.clone());
+    tasks.spawn(cancel.clone().run_until_cancelled_owned(garbage_collection).map(drop).boxed());
+    let pod_volumes = volumes.clone();
+    let metering = stores.meter.clone().run(move || pod_volumes.datasets());
     tasks.spawn(cancel.clone().run_until_cancelled_owned(metering).map(drop).boxed());
     // With a CSI driver, also pass on the state of the pods' volumes to `nodes` whenever it changes.
     if let Some(driver) = sockets.csi {
@@ -278,8 +279,8 @@ impl RunningAgent {
             if let Some(server) = self.server.take() {
                 listener::end(server).await;
             }
-            let all = async { while self.tasks.join_next().await.is_some() {} };
-            if tokio::time::timeout(SHUTDOWN, all).await.is_err() {
+            let join_all_tasks = async { while self.tasks.join_next().await.is_some() {} };
+            if tokio::time::timeout(SHUTDOWN, join_all_tasks).await.is_err() {
                 tracing::warn!("the agent did not shut down in time and was dropped");
                 self.tasks.shutdown().await;
             }

@@ -41,28 +41,28 @@ impl Uplink {
     pub async fn run(mut self) {
         let mut failures: u32 = 0;
         // All agents have the same hub list; a random start spreads the load.
-        let mut hub: usize = rand::random_range(0..self.agent.hubs.len().max(1));
+        let mut hub_index: usize = rand::random_range(0..self.agent.hubs.len().max(1));
         while !self.cancel.is_cancelled() {
-            let Some(address) = self.agent.hubs.get(hub % self.agent.hubs.len().max(1)).cloned() else {
+            let Some(address) = self.agent.hubs.get(hub_index % self.agent.hubs.len().max(1)).cloned() else {
                 tracing::error!("no hub is known; join again");
                 // Existing assignments keep running without a hub.
                 self.cancel.cancelled().await;
                 break;
             };
             let started = Instant::now();
-            let ended = Box::pin(self.attempt(&address)).await;
+            let session_result = Box::pin(self.attempt(&address)).await;
             self.channel.send_replace(None);
-            let pause = match ended {
+            let pause = match session_result {
                 Ok(Ended::Stop) => break,
                 Ok(Ended::Renewed) => Duration::ZERO,
-                Ok(Ended::Move(after)) => {
-                    hub = hub.wrapping_add(1);
-                    after
+                Ok(Ended::Move(delay)) => {
+                    hub_index = hub_index.wrapping_add(1);
+                    delay
                 }
-                Err(lost) => {
-                    hub = hub.wrapping_add(1);
+                Err(error) => {
+                    hub_index = hub_index.wrapping_add(1);
                     failures = if started.elapsed() >= STABLE_SESSION { 0 } else { failures.saturating_add(1) };
-                    self.handle_lost_session(&lost, &address, failures)
+                    self.handle_lost_session(&error, &address, failures)
                 }
             };
             tokio::select! {
@@ -152,8 +152,8 @@ impl Uplink {
             _ => {
                 tracing::warn!(hub = address, error, "no session with the hub");
                 // If the CA was replaced, the handshake fails without a reason, so log a hint at growing intervals.
-                if failures >= CONFLICTS_BEFORE_PAUSE && failures.is_power_of_two() && renew::is_outside_validity(self)
-                {
+                let is_hint_due = failures >= CONFLICTS_BEFORE_PAUSE && failures.is_power_of_two();
+                if is_hint_due && renew::is_outside_validity(self) {
                     tracing::warn!(
                         "the certificate has expired or is not valid yet, and will be renewed when a hub answers. If the hubs' \
                          CA has been replaced, join again: {}",

@@ -70,17 +70,17 @@ impl Denials {
     /// Merges denied identities into the list; the later cutoff time of an identity wins. The change takes effect
     /// before it is saved. Blocks on a disk write if the list changed.
     pub fn add(&self, denied: &v1::Denied) {
-        let mut updated = (*self.list.current()).clone();
+        let mut updated_list = (*self.list.current()).clone();
         for v1::DeniedIdentity { identity, before_ns } in &denied.identities {
-            let before = Timestamp::from_nanosecond(i128::from(*before_ns)).unwrap_or(Timestamp::MAX);
-            let cutoff = updated.identities.entry(identity.clone()).or_insert(before);
-            *cutoff = before.max(*cutoff);
+            let new_cutoff = Timestamp::from_nanosecond(i128::from(*before_ns)).unwrap_or(Timestamp::MAX);
+            let cutoff = updated_list.identities.entry(identity.clone()).or_insert(new_cutoff);
+            *cutoff = new_cutoff.max(*cutoff);
         }
-        if updated == *self.list.current() {
+        if updated_list == *self.list.current() {
             return;
         }
-        let text = json::encode(&updated.identities).expect("strings and times serialize to JSON");
-        self.list.replace(updated);
+        let text = json::encode(&updated_list.identities).expect("strings and times serialize to JSON");
+        self.list.replace(updated_list);
         self.changed.send_modify(|changes| *changes += 1);
         if let Err(error) = files::write_public(&self.file, &text) {
             // A failure is only logged: the denials apply until the agent exits, and the hub sends them again.

@@ -32,24 +32,25 @@ impl Inspector {
         // Only the cluster's agent probes the hubs. A node needs to reach only that agent, and has shown that it does
         // by receiving this question.
         let hubs: &[String] = if agent.node.is_none() { &agent.hubs } else { &[] };
-        let hubs = join_all(hubs.iter().map(|hub| probe_hub(hub)));
-        let listening = join_all(self.nodes.addresses().into_iter().map(|address| probe("the node at", address)));
-        let (hubs, listening, (nodes, silent_nodes)) = tokio::join!(hubs, listening, self.nodes.describe_machines());
-        let (hubs, proxies): (Vec<_>, Vec<_>) =
-            hubs.into_iter().map(|hub| (hub.direct_failure, hub.proxy_failure)).unzip();
+        let hub_probes = join_all(hubs.iter().map(|hub| probe_hub(hub)));
+        let node_probes = join_all(self.nodes.addresses().into_iter().map(|address| probe("the node at", address)));
+        let (hub_results, node_failures, (nodes, silent_nodes)) =
+            tokio::join!(hub_probes, node_probes, self.nodes.describe_machines());
+        let (hub_failures, proxy_failures): (Vec<_>, Vec<_>) =
+            hub_results.into_iter().map(|hub| (hub.direct_failure, hub.proxy_failure)).unzip();
 
         // Measure this machine, and add the results of the connection tests.
-        let own = machine::measure(&self.node, &self.directories, self.caches).await;
-        let leaf = identity::verified(&self.credentials.current().bundle, &agent.trust_domain);
+        let this_machine = machine::measure(&self.node, &self.directories, self.caches).await;
+        let certificate = identity::verified(&self.credentials.current().bundle, &agent.trust_domain);
         Machine {
-            certificate: leaf.ok().map(|leaf| (leaf.lifetime_start(), leaf.not_after)),
-            unreachable: hubs.into_iter().chain(listening).flatten().collect(),
-            proxy_failures: proxies.into_iter().flatten().collect(),
+            certificate: certificate.ok().map(|certificate| (certificate.lifetime_start(), certificate.not_after)),
+            unreachable: hub_failures.into_iter().chain(node_failures).flatten().collect(),
+            proxy_failures: proxy_failures.into_iter().flatten().collect(),
             nodes,
             silent_nodes,
             disconnected_nodes: self.nodes.disconnected(),
             time: Timestamp::now(),
-            ..own
+            ..this_machine
         }
     }
 }

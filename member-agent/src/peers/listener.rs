@@ -236,31 +236,34 @@ impl Drop for DialledHandler {
 /// a reverse connection, because an older agent, or one that dials this agent itself, does not expect them.
 pub async fn keep_dialling(dialler: &Dialler, handler: &AgentHandler, cluster: &str, address: &str, operation: &str) {
     // The number of reverse connections over which the other agent reads batches.
-    let batching = watch::Sender::new(0);
-    let mut dialling = JoinSet::new();
+    let batching_connections = watch::Sender::new(0);
+    let mut dial_tasks = JoinSet::new();
     for number in 0..CONNECTIONS {
         let dialler = dialler.clone();
         let handler = handler.clone();
-        let batching = batching.clone();
+        let batching_connections = batching_connections.clone();
         let [cluster, address, operation] = [cluster, address, operation].map(str::to_owned);
         // Each connection has its own task, so that encryption can use several cores.
-        dialling.spawn(async move {
+        dial_tasks.spawn(async move {
             let identity = Identity::Cluster { name: cluster.clone() };
             let authenticator = Arc::new(handler.authenticator.clone());
             let mut backoff = Backoff::new(INITIAL_DIAL_DELAY, MAX_DIAL_DELAY);
-            let mut count = batching.subscribe();
+            let mut batching_count = batching_connections.subscribe();
             // If this agent has no port, every reverse connection is certain to be needed. So dial immediately: waiting
             // for the first batch would cost three round trips.
-            let mut dials_unasked = number == 0 || !handler.awaited.port;
-            while count.wait_for(|count| dials_unasked || *count > 0).await.is_ok() {
-                dials_unasked = number == 0;
-                let answered = async {
+            let mut dials_without_waiting = number == 0 || !handler.awaited.port;
+            while batching_count.wait_for(|batching_count| dials_without_waiting || *batching_count > 0).await.is_ok() {
+                dials_without_waiting = number == 0;
+                let dial_and_serve = async {
                     let stream = dialler.dial(&address, &identity, ALPN_REVERSE).await?;
-                    let handler =
-                        DialledHandler { handler: handler.clone(), batching: batching.clone(), counted: Once::new() };
+                    let handler = DialledHandler {
+                        handler: handler.clone(),
+                        batching: batching_connections.clone(),
+                        counted: Once::new(),
+                    };
                     reverse::answer(stream, &operation, authenticator.clone(), Arc::new(handler)).await
                 };
-                match answered.await {
+                match dial_and_serve.await {
                     Ok(true) => backoff.reset(),
                     Ok(false) => tracing::debug!(cluster, operation, "the reverse connection was not expected"),
                     Err(error) => {
@@ -272,7 +275,7 @@ pub async fn keep_dialling(dialler: &Dialler, handler: &AgentHandler, cluster: &
             }
         });
     }
-    dialling.join_all().await;
+    dial_tasks.join_all().await;
 }
 
 /// Dials a hub whenever the agent of `cluster` waits there for `operation`, and serves that agent's requests.

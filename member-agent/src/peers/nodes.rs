@@ -232,16 +232,18 @@ impl Nodes {
         }
         let workers = self.shared.workers.as_ref()?;
         let has_operator = self.shared.kubernetes.as_ref().is_some_and(Kubernetes::serves_datasets);
-        let unmet = workers.subscribe_unmet().borrow().clone();
+        let unmet_rules_by_node = workers.subscribe_unmet().borrow().clone();
         // Choose no node until the operator has evaluated which nodes meet the rules.
-        if has_operator && unmet.is_none() {
+        if has_operator && unmet_rules_by_node.is_none() {
             return None;
         }
-        let unmet = unmet.unwrap_or_default();
+        let unmet_rules_by_node = unmet_rules_by_node.unwrap_or_default();
         let rules = folder_rules(&work.dataset, &work.sources);
-        let fails = |node: &String, rule: &str| unmet.get(node).is_some_and(|failed| failed.contains(rule));
-        let eligible = self.names().into_iter().filter(|node| !rules.iter().any(|rule| fails(node, rule)));
-        eligible.min_by_key(|node| fails(node, UNTAINTED))
+        let fails_rule = |node: &String, rule: &str| {
+            unmet_rules_by_node.get(node).is_some_and(|unmet_rules| unmet_rules.contains(rule))
+        };
+        let eligible_nodes = self.names().into_iter().filter(|node| !rules.iter().any(|rule| fails_rule(node, rule)));
+        eligible_nodes.min_by_key(|node| fails_rule(node, UNTAINTED))
     }
 
     /// Waits until the dataset has no reader pods.
@@ -298,10 +300,10 @@ impl Nodes {
 
     /// Merges all reports for an assignment and writes the result to the ledger.
     fn write_merged_report(&self, ledger: &Ledger, id: &str) -> Result<(), ledger::Error> {
-        let Some((generation, own)) = self.table().own.get(id).cloned() else { return Ok(()) };
-        let merged = match own {
-            Report::Cache(own) => {
-                let mut merged = self.table().merge_caches(id, own, self.shared.caches);
+        let Some((generation, own_report)) = self.table().own.get(id).cloned() else { return Ok(()) };
+        let merged = match own_report {
+            Report::Cache(own_report) => {
+                let mut merged = self.table().merge_caches(id, own_report, self.shared.caches);
                 merged.writers = self.volume_writers(ledger, id).map(Box::new);
                 self.add_claims(ledger, id, &mut merged);
                 // The cache is not ready while any node's agent is too old to receive the assignment.
@@ -313,24 +315,24 @@ impl Nodes {
                 }
                 Report::Cache(merged)
             }
-            Report::Load(own) => {
+            Report::Load(own_report) => {
                 // A load is merged over the nodes that cache its dataset, unless Fluid runs it.
-                let workers = self.shared.workers.as_ref();
+                let all_workers = self.shared.workers.as_ref();
                 let work = ledger.assignment(id).map(|assignment| assignment.work);
-                Report::Load(match workers.zip(work) {
-                    Some((workers, Work::Load(load))) if !load.served_by_fluid => {
-                        let workers = workers.of(&load.dataset.uid);
-                        let merged = self.table().merge_loads(id, generation, own, &workers);
+                Report::Load(match all_workers.zip(work) {
+                    Some((all_workers, Work::Load(load))) if !load.served_by_fluid => {
+                        let workers = all_workers.of(&load.dataset.uid);
+                        let merged = self.table().merge_loads(id, generation, own_report, &workers);
                         let is_worker = |name: &str| workers.iter().any(|worker| worker.name == name);
                         LoadReport {
                             problem: self.too_old(&load.dataset.cache_id(), is_worker).or(merged.problem),
                             ..merged
                         }
                     }
-                    _ => own,
+                    _ => own_report,
                 })
             }
-            own => own,
+            own_report => own_report,
         };
         ledger.report(id, generation, &merged)
     }
@@ -389,16 +391,19 @@ impl Nodes {
     /// Reports take the holds into account from this call on, even before the returned future is polled.
     pub fn follow_holds(self, mut holds: watch::Receiver<VolumeHolds>) -> impl Future<Output = ()> {
         self.table().holds = Some(holds.clone());
-        let mut before = holds.borrow_and_update().clone();
+        let mut previous_holds = holds.borrow_and_update().clone();
         async move {
             while holds.changed().await.is_ok() {
-                let now = holds.borrow_and_update().clone();
-                let changes = now.keys().chain(before.keys()).filter(|id| now.get(*id) != before.get(*id));
-                let changes = changes.cloned().collect();
-                if let Err(error) = self.remerge_reports(changes).await {
+                let current_holds = holds.borrow_and_update().clone();
+                let changed_ids = current_holds
+                    .keys()
+                    .chain(previous_holds.keys())
+                    .filter(|id| current_holds.get(*id) != previous_holds.get(*id));
+                let changed_ids = changed_ids.cloned().collect();
+                if let Err(error) = self.remerge_reports(changed_ids).await {
                     tracing::error!(error = &error as &dyn std::error::Error, "failed to record a hold of pods");
                 }
-                before = now;
+                previous_holds = current_holds;
             }
         }
     }
@@ -489,28 +494,29 @@ impl Nodes {
     /// Rebuilds the list of peers that share their caches (this machine, the connected nodes and the PVC exporters),
     /// and publishes it if it changed.
     fn share(&self) {
-        let own = self.shared.own.locked().clone();
-        let node = |(name, state): (&String, &NodeState)| {
+        let own_node = self.shared.own.locked().clone();
+        let peer_of = |(name, state): (&String, &NodeState)| {
             let media = state.report.nodes.iter().flat_map(|node| &node.media);
             let capacity_bytes = media.map(|medium| medium.capacity_bytes).fold(0, u64::saturating_add);
-            let filters = state.report.supports(features::SOURCE_FILTERS);
+            let supports_filters = state.report.supports(features::SOURCE_FILTERS);
             Node {
                 name: name.clone(),
                 address: state.report.address.clone(),
                 capacity_bytes,
-                filters,
+                filters: supports_filters,
                 keeps_links: state.report.supports(features::EXACT_MIRRORS),
                 ..Node::default()
             }
         };
-        let mut sharing: Vec<Node> = own.into_iter().chain(self.table().nodes.iter().map(node)).collect();
+        let mut peers: Vec<Node> = own_node.into_iter().chain(self.table().nodes.iter().map(peer_of)).collect();
         if let Some(workers) = &self.shared.workers {
-            workers.mark(&mut sharing, self.shared.began.elapsed() > RECONNECT_WINDOW);
+            let nodes_had_time_to_reconnect = self.shared.began.elapsed() > RECONNECT_WINDOW;
+            workers.mark(&mut peers, nodes_had_time_to_reconnect);
         }
-        sharing.extend(self.table().exporters.values().cloned());
+        peers.extend(self.table().exporters.values().cloned());
         self.shared.sharing.send_if_modified(|published| {
-            let changed = *published != sharing;
-            *published = sharing;
+            let changed = *published != peers;
+            *published = peers;
             changed
         });
     }
@@ -533,42 +539,50 @@ impl Table {
         VolumeWriters { nodes, held: if is_held { hold.cloned() } else { None }, waiting_for }
     }
 
-    /// Merges this machine's cache report `own` with the nodes'. `caches` is whether this machine caches too.
-    fn merge_caches(&self, id: &str, mut own: CacheReport, caches: bool) -> CacheReport {
-        let others = self.nodes.values().filter_map(|state| match &state.reports.get(id)?.report {
+    /// Merges this machine's cache report with the nodes'. `caches_here` is whether this machine caches too.
+    fn merge_caches(&self, id: &str, mut own_report: CacheReport, caches_here: bool) -> CacheReport {
+        let node_reports = self.nodes.values().filter_map(|state| match &state.reports.get(id)?.report {
             Report::Cache(report) => Some(report),
             _ => None,
         });
-        own.written = self.written.get(id).cloned().unwrap_or_default();
-        own.failed_read =
+        own_report.written = self.written.get(id).cloned().unwrap_or_default();
+        own_report.failed_read =
             self.failed_reads.iter().find(|((cache_id, _), _)| cache_id == id).map(|(_, read)| Box::new(read.clone()));
-        own.reach = self.reach.get(id).cloned().unwrap_or_default();
-        let mut others = others.peekable();
-        if !caches && others.peek().is_some() {
+        own_report.reach = self.reach.get(id).cloned().unwrap_or_default();
+        let mut node_reports = node_reports.peekable();
+        if !caches_here && node_reports.peek().is_some() {
             // This machine does not cache, so its own report counts as ready and cannot delay the cluster's.
             let mark_ready = |cache: &mut CacheReport| {
                 if cache.problem.is_none() && cache.phase == CachePhase::Filling {
                     cache.phase = CachePhase::Ready;
                 }
             };
-            mark_ready(&mut own);
-            own.versions.iter_mut().for_each(mark_ready);
+            mark_ready(&mut own_report);
+            own_report.versions.iter_mut().for_each(mark_ready);
         }
-        merge(own, others)
+        merge(own_report, node_reports)
     }
 
     /// Merges the load reports of `workers`, which may or may not include this machine.
-    fn merge_loads(&self, id: &str, generation: u64, own: LoadReport, workers: &[Node]) -> LoadReport {
-        if workers.is_empty() && own.problem.is_some() {
-            return own;
+    fn merge_loads(&self, id: &str, generation: u64, own_report: LoadReport, workers: &[Node]) -> LoadReport {
+        if workers.is_empty() && own_report.problem.is_some() {
+            return own_report;
         }
-        let reported = |node: &Node| match self.nodes.get(&node.name).and_then(|state| state.reports.get(id)) {
-            _ if node.is_cluster_agent => own.clone(),
-            Some(StoredReport { report: Report::Load(load), generation: at, .. }) if *at == generation => load.clone(),
-            // The node has not started this generation of the load, so it counts with an empty report.
-            _ => LoadReport::default(),
+        let report_of = |node: &Node| {
+            if node.is_cluster_agent {
+                return own_report.clone();
+            }
+            match self.nodes.get(&node.name).and_then(|state| state.reports.get(id)) {
+                Some(StoredReport { report: Report::Load(load), generation: reported_generation, .. })
+                    if *reported_generation == generation =>
+                {
+                    load.clone()
+                }
+                // The node has not started this generation of the load, so it counts with an empty report.
+                _ => LoadReport::default(),
+            }
         };
-        merge_loads(&own.root, &workers.iter().map(reported).collect::<Vec<_>>())
+        merge_loads(&own_report.root, &workers.iter().map(report_of).collect::<Vec<_>>())
     }
 }
 

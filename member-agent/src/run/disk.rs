@@ -54,17 +54,18 @@ pub(super) fn open(config: AgentConfig, sharing: watch::Receiver<Vec<Node>>) -> 
     let agent = dir.agent().map_err(StartError::Identity)?;
     let mut agent = agent.ok_or_else(|| StartError::NotJoined { dir: data_dir.display().to_string() })?;
     // Put the configured hubs first in the list, without duplicates.
-    agent.hubs.retain(|known| !hubs.contains(known));
+    agent.hubs.retain(|stored_hub| !hubs.contains(stored_hub));
     agent.hubs = [hubs, agent.hubs].concat();
     crate::state::own_files::protect_data_dir(&data_dir);
     let in_pod = in_pod || kubernetes.is_some_and(|platform| platform.installed);
-    let ledger = open_ledger(&dir, &if in_pod { SecretStorage::of_pod() } else { SecretStorage::Disk })?;
+    let secret_storage = if in_pod { SecretStorage::of_pod() } else { SecretStorage::Disk };
+    let ledger = open_ledger(&dir, &secret_storage)?;
     // After a new join, forget the position in the previous hubs' assignment stream.
     dir.take_join(|| ledger.forget_epoch()).map_err(StartError::Ledger)?;
     let bundle = dir.bundle().map_err(StartError::Identity)?;
     dir.add_checksum();
     let credentials = Arc::new(Reloadable::new(bundle, &[ALPN_H2]).map_err(StartError::Tls)?);
-    let denied = Denials::open(&data_dir).map_err(StartError::Denied)?;
+    let denials = Denials::open(&data_dir).map_err(StartError::Denied)?;
     let blocks = BlockStore::open(data_dir.join("blocks")).map_err(StartError::Stores)?;
     blocks.clear_scratch();
     let journal = open_journal(&dir)?;
@@ -79,11 +80,11 @@ pub(super) fn open(config: AgentConfig, sharing: watch::Receiver<Vec<Node>>) -> 
     let tiers = if without_cache { Ok(Vec::new()) } else { host::tiers(&tiers, &data_dir) };
     let tiers = tiers.map_err(StartError::Platform)?;
     let trust_domain = TrustDomain::new(agent.trust_domain.clone()).map_err(StartError::TrustDomain)?;
-    let dialler = Dialler::new(credentials.clone(), trust_domain, denied.clone());
+    let dialler = Dialler::new(credentials.clone(), trust_domain, denials.clone());
     let workers = Arc::new(Workers::new(&node.node, sharing));
     let share = Arc::new(Sharing::new(&agent.cluster, &node.node, dialler.clone(), workers.clone()));
     let peers = Some(share.clone() as Arc<dyn Peers>);
-    let cache = NodeCacheConfig {
+    let cache_config = NodeCacheConfig {
         index: data_dir.join("cache.db"),
         tiers,
         node: node.clone(),
@@ -92,8 +93,21 @@ pub(super) fn open(config: AgentConfig, sharing: watch::Receiver<Vec<Node>>) -> 
         in_flight: memory.in_flight(),
         check_interval,
     };
-    let cache = Arc::new(NodeCache::open(cache).map_err(StartError::Engine)?);
-    Ok(Opened { dir, agent, credentials, denied, dialler, ledger, blocks, journal, node, cache, workers, share })
+    let cache = Arc::new(NodeCache::open(cache_config).map_err(StartError::Engine)?);
+    Ok(Opened {
+        dir,
+        agent,
+        credentials,
+        denied: denials,
+        dialler,
+        ledger,
+        blocks,
+        journal,
+        node,
+        cache,
+        workers,
+        share,
+    })
 }
 
 /// Opens the journal. A damaged journal stops the agent instead of being reset, so that a person checks the disks

@@ -140,32 +140,35 @@ impl Downloader {
         // An entry is wanted if it lies below a chosen path, or is a directory on the way to one.
         let is_wanted = |path: &RelativePath| {
             paths.is_empty()
-                || paths.iter().any(|chosen| path.strip_prefix(chosen).is_some() || chosen.strip_prefix(path).is_some())
+                || paths.iter().any(|chosen_path| {
+                    path.strip_prefix(chosen_path).is_some() || chosen_path.strip_prefix(path).is_some()
+                })
         };
         // `create` makes directories and links immediately, and passes files on for download. The walk visits a
         // directory before its files, so it exists in time.
         let create = |entry: Result<(RelativePath, Entry), ReadError>| {
             let (path, entry) = entry?;
-            let at = folder.join(path.as_str());
-            let made = match entry {
-                _ if path.is_root() || !is_wanted(&path) => Ok(()),
+            if path.is_root() || !is_wanted(&path) {
+                return Ok(None);
+            }
+            let local_path = folder.join(path.as_str());
+            let creation = match entry {
                 Entry::File(file) => return Ok(Some((path, file))),
-                Entry::Directory { .. } => {
-                    fs::create_dir(&at).and_then(|()| fs::set_permissions(&at, Permissions::from_mode(0o755)))
-                }
-                Entry::Symlink { target } => std::os::unix::fs::symlink(target, at),
+                Entry::Directory { .. } => fs::create_dir(&local_path)
+                    .and_then(|()| fs::set_permissions(&local_path, Permissions::from_mode(0o755))),
+                Entry::Symlink { target } => std::os::unix::fs::symlink(target, local_path),
             };
-            made.map(|()| None).map_err(|error| Error::Write(path, error))
+            creation.map(|()| None).map_err(|error| Error::Write(path, error))
         };
         let files = walk(root, blocks.getter()).map(create).filter_map(Result::transpose);
         let downloads = stream::iter(files).map_ok(|(path, file)| download_file(&nodes, folder, path, file));
-        let add = async |sum: Downloaded, file: File| {
-            let without_digest = sum.without_digest + u64::from(file.digest.is_none());
-            Ok(Downloaded { root, files: sum.files + 1, bytes: sum.bytes + file.size, without_digest })
+        let add_to_totals = async |totals: Downloaded, file: File| {
+            let without_digest = totals.without_digest + u64::from(file.digest.is_none());
+            Ok(Downloaded { root, files: totals.files + 1, bytes: totals.bytes + file.size, without_digest })
         };
         downloads
             .try_buffer_unordered(FILES)
-            .try_fold(Downloaded { root, files: 0, bytes: 0, without_digest: 0 }, add)
+            .try_fold(Downloaded { root, files: 0, bytes: 0, without_digest: 0 }, add_to_totals)
             .await
     }
 }
@@ -181,18 +184,20 @@ fn clear(folder: &Path) -> io::Result<()> {
 
 /// Downloads one file from the nodes into `folder`, checks its size and digest, and sets its mode and time.
 async fn download_file(nodes: &NodesBackend, folder: &Path, path: RelativePath, file: File) -> Result<File, Error> {
-    let unwritten = |error| Error::Write(path.clone(), error);
-    let mut output = fs::File::create_new(folder.join(path.as_str())).map_err(unwritten)?;
+    let write_error = |error| Error::Write(path.clone(), error);
+    let mut output = fs::File::create_new(folder.join(path.as_str())).map_err(write_error)?;
     let offsets = (0..file.size.div_ceil(RANGE_BYTES)).map(|number| number * RANGE_BYTES);
     let mut ranges = stream::iter(offsets).map(|offset| nodes.read(&path, None, offset, RANGE_BYTES)).buffered(RANGES);
     let mut hasher = blake3::Hasher::new();
-    let mut size = 0;
+    let mut downloaded_bytes = 0;
     while let Some(data) = ranges.try_next().await.map_err(|error| Error::Read(path.clone(), Box::new(error)))? {
-        size += data.len() as u64;
+        downloaded_bytes += data.len() as u64;
         hasher.update(&data);
-        output.write_all(&data).map_err(unwritten)?;
+        output.write_all(&data).map_err(write_error)?;
     }
-    if size != file.size || file.digest.is_some_and(|digest| digest != Digest::from_bytes(hasher.finalize().into())) {
+    if downloaded_bytes != file.size
+        || file.digest.is_some_and(|digest| digest != Digest::from_bytes(hasher.finalize().into()))
+    {
         return Err(Error::Differs(path.clone()));
     }
     // Make the file readable by everyone, because the pod's other containers may run as other users.
@@ -201,7 +206,7 @@ async fn download_file(nodes: &NodesBackend, folder: &Path, path: RelativePath, 
     output
         .set_permissions(Permissions::from_mode(mode))
         .and_then(|()| output.set_modified(modified))
-        .map_err(unwritten)?;
+        .map_err(write_error)?;
     Ok(file)
 }
 

@@ -94,8 +94,9 @@ impl MachineParts {
         let volumes =
             Volumes::open(data_dir, stores.clone(), mounts.clone(), engine.clone(), engines.clone(), cancel.clone())
                 .map_err(StartError::Volumes)?;
-        let sockets = csi::Sockets::new(config.csi.clone(), config.kubelet.clone());
-        let driver = sockets.map(|sockets| Driver::open(&sockets, &opened.node.node, volumes.clone(), config.in_pod));
+        let csi_sockets = csi::Sockets::new(config.csi.clone(), config.kubelet.clone());
+        let driver =
+            csi_sockets.map(|sockets| Driver::open(&sockets, &opened.node.node, volumes.clone(), config.in_pod));
         let sockets = MachineSockets { mounts: listener, csi: driver.transpose().map_err(StartError::Csi)? };
         Ok((Self { stores, engine, engines, processes, mounts, volumes }, sockets))
     }
@@ -140,16 +141,16 @@ impl PeerParts {
         };
         let relays = Relays::new(memory.relayed(), exports);
 
-        // Assemble the gRPC services. The join service is added only if the Kubernetes cluster provides one (`gate`).
-        let gate = kubernetes.and_then(Kubernetes::gate);
-        let accepts_joins = gate.is_some();
+        // Assemble the gRPC services. The join service is added only if the Kubernetes cluster provides one.
+        let join_service = kubernetes.and_then(Kubernetes::gate);
+        let accepts_joins = join_service.is_some();
         let services = GrpcServices::default()
             .relay_service(Box::new(relays.clone()))
             .agent_service(Box::new(nodes.clone()))
             .copy_service(Box::new(CopyServer::new(memory, config.transfer.clone())))
             .share_service(Box::new(RangeServer::new(opened.cache.clone(), memory.served())));
-        let services = match gate {
-            Some(gate) => services.join_service(Box::new(gate)),
+        let services = match join_service {
+            Some(join_service) => services.join_service(Box::new(join_service)),
             None => services,
         };
         let services = services.into_routes().into_axum_router();

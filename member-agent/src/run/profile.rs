@@ -46,26 +46,28 @@ impl Profile {
             tracing::warn!(error = &error as &dyn std::error::Error, "cannot read cache usage");
             Vec::new()
         });
-        let capacity = nodes.iter().flat_map(|node| &node.media).map(|medium| medium.capacity_bytes);
-        let own = Node {
+        let capacities = nodes.iter().flat_map(|node| &node.media).map(|medium| medium.capacity_bytes);
+        let own_node = Node {
             name: nodes.first().map(|node| node.node.clone()).unwrap_or_default(),
             address: self.address.clone(),
-            capacity_bytes: capacity.fold(0, u64::saturating_add),
+            capacity_bytes: capacities.fold(0, u64::saturating_add),
             is_cluster_agent: true,
             ..Node::default()
         };
         // Only the cluster's agent, which has no node name, keeps the list of nodes.
-        self.nodes.set_own(self.agent.node.is_none().then_some(own));
+        self.nodes.set_own(self.agent.node.is_none().then_some(own_node));
         if !self.caches {
             nodes.clear();
         }
         nodes.extend(self.nodes.usage());
-        let mut mounted: BTreeSet<String> = self.volumes.datasets().into_iter().map(|dataset| dataset.uid).collect();
+        let mut mounted_uids: BTreeSet<String> =
+            self.volumes.datasets().into_iter().map(|dataset| dataset.uid).collect();
         // The cluster's agent counts the mounts of all nodes, and reports none itself. A node reports its own.
         if self.agent.node.is_none() {
-            self.workers.set_mounts(std::mem::take(&mut mounted).into_iter().chain(self.nodes.mounted()));
+            self.workers.set_mounts(std::mem::take(&mut mounted_uids).into_iter().chain(self.nodes.mounted()));
         }
-        let in_pods = self.kubernetes.iter().filter_map(Kubernetes::engine_pods).flat_map(|pods| pods.enabled());
+        let engines_in_pods =
+            self.kubernetes.iter().filter_map(Kubernetes::engine_pods).flat_map(|pods| pods.enabled());
         AgentReport {
             platform: if self.kubernetes.is_some() { "kubernetes" } else { "host" }.to_owned(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -74,9 +76,13 @@ impl Profile {
             instance: self.agent.instance.clone(),
             process: self.process.clone(),
             machine: fluvial_mount::machine::id(),
-            engines: [self.engine.name().to_owned()].into_iter().chain(self.engines.enabled()).chain(in_pods).collect(),
+            engines: [self.engine.name().to_owned()]
+                .into_iter()
+                .chain(self.engines.enabled())
+                .chain(engines_in_pods)
+                .collect(),
             has_engine_data: self.engines.has_data(),
-            mounted,
+            mounted: mounted_uids,
             nodes,
             address: self.address.clone(),
             public_address: self.public_address.clone(),
@@ -85,26 +91,26 @@ impl Profile {
         }
     }
 
-    /// Keeps the agent's report in `reported` up to date until `cancel`. It is rebuilt periodically, and whenever the
-    /// nodes, the routes, the engines' data or the volumes change.
-    pub(super) async fn keep(self, reported: watch::Sender<AgentReport>, cancel: CancellationToken) {
-        let mut changed = self.nodes.changed();
-        let mut unmet = self.workers.subscribe_unmet();
+    /// Keeps the agent's report in `report_sender` up to date until `cancel`. It is rebuilt periodically, and whenever
+    /// the nodes, the routes, the engines' data or the volumes change.
+    pub(super) async fn keep(self, report_sender: watch::Sender<AgentReport>, cancel: CancellationToken) {
+        let mut node_changes = self.nodes.changed();
+        let mut unmet_rules = self.workers.subscribe_unmet();
         let mut engine_data = self.engines.watch_data();
-        let mut staged = self.volumes.watch_staged();
-        let mut peers = self.unreachable_peers.clone();
+        let mut staged_volumes = self.volumes.watch_staged();
+        let mut unreachable_peers = self.unreachable_peers.clone();
         loop {
             tokio::select! {
                 () = cancel.cancelled() => return,
                 () = tokio::time::sleep(PROFILE_INTERVAL) => {}
-                Ok(()) = changed.changed() => {}
-                Ok(()) = unmet.changed() => {}
+                Ok(()) = node_changes.changed() => {}
+                Ok(()) = unmet_rules.changed() => {}
                 Ok(()) = engine_data.changed() => {}
-                Ok(()) = peers.changed() => {}
-                Ok(()) = staged.changed() => {}
+                Ok(()) = unreachable_peers.changed() => {}
+                Ok(()) = staged_volumes.changed() => {}
             }
             let report = self.describe().await;
-            reported.send_if_modified(|published| {
+            report_sender.send_if_modified(|published| {
                 let changed = *published != report;
                 *published = report;
                 changed

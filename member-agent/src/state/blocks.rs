@@ -130,9 +130,10 @@ impl HubLink {
 
 /// Awaits a call to the hub for at most `CALL_TIMEOUT`. A failure names the operation `op`.
 async fn with_timeout<T>(op: &'static str, call: impl Future<Output = Result<T, tonic::Status>>) -> Result<T, Error> {
-    let done = tokio::time::timeout(CALL_TIMEOUT, call).await;
-    let done = done.unwrap_or_else(|_| Err(tonic::Status::deadline_exceeded(format!("no answer in {CALL_TIMEOUT:?}"))));
-    done.map_err(|source| Error::Hub { op, source: Box::new(source) })
+    let result = tokio::time::timeout(CALL_TIMEOUT, call).await;
+    let result =
+        result.unwrap_or_else(|_| Err(tonic::Status::deadline_exceeded(format!("no answer in {CALL_TIMEOUT:?}"))));
+    result.map_err(|source| Error::Hub { op, source: Box::new(source) })
 }
 
 /// Decodes a block of a manifest tree, and returns the hashes of the blocks that it refers to.
@@ -159,28 +160,29 @@ pub async fn push(link: &HubLink, blocks: &BlockStore, root: Root, namespace: &s
 /// Asks the hub which blocks of a version it lacks, and uploads those in batches.
 async fn push_missing(link: &HubLink, blocks: &BlockStore, root: Root, namespace: &str) -> Result<(), Error> {
     const OP: &str = "push blocks";
-    let mut lacking = missing(link, blocks, root).await?;
-    while !lacking.is_empty() {
+    let mut missing_hashes = missing(link, blocks, root).await?;
+    while !missing_hashes.is_empty() {
         let mut client = link.client(OP).await?;
         let store = blocks.clone();
         let namespace = namespace.to_owned();
-        let read = move || {
+        let read_batch = move || {
             let mut batch = Vec::new();
-            let mut bytes = 0;
+            let mut batch_bytes = 0;
             // The blocks were found from the top down, and are sent from the bottom up. An interrupted push then leaves
             // mostly complete subtrees, which the next push skips.
             while batch.len() < BLOCKS_PER_CALL
-                && bytes < BYTES_PER_CALL
-                && let Some(hash) = lacking.pop()
+                && batch_bytes < BYTES_PER_CALL
+                && let Some(hash) = missing_hashes.pop()
             {
                 let data = read_block(&store, root, hash)?;
-                bytes += data.len();
+                batch_bytes += data.len();
                 batch.push(Block { hash: hash_to_wire(&hash), data, namespace: namespace.clone(), more: Vec::new() });
             }
-            Ok::<_, Error>((batch, lacking))
+            Ok::<_, Error>((batch, missing_hashes))
         };
-        let (batch, rest) = fluvial_runtime::spawn_blocking(read).await.map_err(|_| Error::Ending { op: OP })??;
-        lacking = rest;
+        let (batch, remaining_hashes) =
+            fluvial_runtime::spawn_blocking(read_batch).await.map_err(|_| Error::Ending { op: OP })??;
+        missing_hashes = remaining_hashes;
         match with_timeout(OP, client.put_blocks(RequestStream::new(tokio_stream::iter(batch)))).await {
             Err(Error::Hub { source, .. }) if source.code() == tonic::Code::ResourceExhausted => {
                 return Err(Error::NoRoom(source.message().to_owned()));
@@ -208,14 +210,14 @@ fn read_block(store: &BlockStore, root: Root, hash: BlockHash) -> Result<Bytes, 
 /// Returns the version's blocks that the hub lacks. Queries top-down and skips complete subtrees.
 async fn missing(link: &HubLink, blocks: &BlockStore, root: Root) -> Result<Vec<BlockHash>, Error> {
     const OP: &str = "ask for missing blocks";
-    let mut lacking = Vec::new();
-    let mut queried = HashSet::from([root.block()]);
+    let mut missing_hashes = Vec::new();
+    let mut queried_hashes = HashSet::from([root.block()]);
     let mut level = vec![root.block()];
     while !level.is_empty() {
-        let mut next = Vec::new();
-        for names in level.chunks(NAMES_PER_CALL) {
-            let hashes = names.iter().map(hash_to_wire).collect();
-            let names: HashSet<&BlockHash> = names.iter().collect();
+        let mut next_level = Vec::new();
+        for batch in level.chunks(NAMES_PER_CALL) {
+            let hashes = batch.iter().map(hash_to_wire).collect();
+            let asked_hashes: HashSet<&BlockHash> = batch.iter().collect();
             let mut client = link.client(OP).await?;
             let answer = with_timeout(OP, client.missing_blocks(BlockNames { hashes })).await?.into_inner();
             // Accept only hashes that were asked for.
@@ -223,23 +225,23 @@ async fn missing(link: &HubLink, blocks: &BlockStore, root: Root) -> Result<Vec<
                 .hashes
                 .iter()
                 .filter_map(|name| <[u8; 32]>::try_from(&name[..]).ok().map(BlockHash::from_bytes))
-                .filter(|hash| names.contains(hash))
+                .filter(|hash| asked_hashes.contains(hash))
                 .collect();
             let store = blocks.clone();
             // The children of the missing blocks form the next level to ask about.
             let read_children = move || {
                 let children_of = |hash: &BlockHash| children(*hash, &read_block(&store, root, *hash)?);
-                let found: Vec<_> = reported_missing.iter().map(children_of).collect::<Result<_, Error>>()?;
-                Ok::<_, Error>((reported_missing, found))
+                let child_lists: Vec<_> = reported_missing.iter().map(children_of).collect::<Result<_, Error>>()?;
+                Ok::<_, Error>((reported_missing, child_lists))
             };
-            let (reported_missing, found) =
+            let (reported_missing, child_lists) =
                 fluvial_runtime::spawn_blocking(read_children).await.map_err(|_| Error::Ending { op: OP })??;
-            lacking.extend(reported_missing);
-            next.extend(found.into_iter().flatten().filter(|child| queried.insert(*child)));
+            missing_hashes.extend(reported_missing);
+            next_level.extend(child_lists.into_iter().flatten().filter(|child| queried_hashes.insert(*child)));
         }
-        level = next;
+        level = next_level;
     }
-    Ok(lacking)
+    Ok(missing_hashes)
 }
 
 /// Fetches the blocks of a version that are missing locally.
@@ -252,37 +254,38 @@ pub async fn pull(link: &HubLink, blocks: &BlockStore, root: Root) -> Result<(),
 
 /// Like [`pull`], for several versions. A block that they share is checked only once.
 pub async fn pull_all(link: &HubLink, blocks: &BlockStore, roots: &[Root]) -> Result<(), Error> {
-    let mut wanted: Vec<BlockHash> = roots.iter().map(|root| root.block()).collect();
-    let mut seen: HashSet<BlockHash> = wanted.iter().copied().collect();
-    while !wanted.is_empty() {
+    let mut wanted_hashes: Vec<BlockHash> = roots.iter().map(|root| root.block()).collect();
+    let mut seen_hashes: HashSet<BlockHash> = wanted_hashes.iter().copied().collect();
+    while !wanted_hashes.is_empty() {
         // Look up one batch locally. The children of every block, whether local or fetched, are wanted next.
-        let next = wanted.split_off(wanted.len().saturating_sub(CONCURRENT_CALLS * NAMES_PER_CALL));
+        let batch = wanted_hashes.split_off(wanted_hashes.len().saturating_sub(CONCURRENT_CALLS * NAMES_PER_CALL));
         let store = blocks.clone();
         let read_local = move || {
-            let mut below = Vec::new();
-            let mut lacking = Vec::new();
-            for hash in next {
+            let mut child_hashes = Vec::new();
+            let mut missing_hashes = Vec::new();
+            for hash in batch {
                 // An unreadable block is fetched again, like a missing one.
                 match store.get_and_keep(&hash) {
-                    Some(bytes) => below.extend(children(hash, &bytes)?),
-                    None => lacking.push(hash),
+                    Some(bytes) => child_hashes.extend(children(hash, &bytes)?),
+                    None => missing_hashes.push(hash),
                 }
             }
-            Ok::<_, Error>((below, lacking))
+            Ok::<_, Error>((child_hashes, missing_hashes))
         };
-        let (mut below, mut lacking) =
+        let (mut child_hashes, mut missing_hashes) =
             fluvial_runtime::spawn_blocking(read_local).await.map_err(|_| Error::Ending { op: PULL })??;
-        while !lacking.is_empty() {
+        while !missing_hashes.is_empty() {
             // The hub may answer only a part of each request, so repeat until all blocks have arrived.
-            let shares = lacking.chunks(lacking.len().div_ceil(CONCURRENT_CALLS));
-            let fetched = futures::future::try_join_all(shares.map(|share| download(link, blocks, share))).await?;
-            let fetched: HashMap<BlockHash, Bytes> = fetched.into_iter().flatten().collect();
-            lacking.retain(|hash| !fetched.contains_key(hash));
-            for (hash, bytes) in &fetched {
-                below.extend(children(*hash, bytes)?);
+            let shares = missing_hashes.chunks(missing_hashes.len().div_ceil(CONCURRENT_CALLS));
+            let fetched_blocks =
+                futures::future::try_join_all(shares.map(|share| download(link, blocks, share))).await?;
+            let fetched_blocks: HashMap<BlockHash, Bytes> = fetched_blocks.into_iter().flatten().collect();
+            missing_hashes.retain(|hash| !fetched_blocks.contains_key(hash));
+            for (hash, bytes) in &fetched_blocks {
+                child_hashes.extend(children(*hash, bytes)?);
             }
         }
-        wanted.extend(below.into_iter().filter(|child| seen.insert(*child)));
+        wanted_hashes.extend(child_hashes.into_iter().filter(|child| seen_hashes.insert(*child)));
     }
     Ok(())
 }
@@ -300,16 +303,17 @@ async fn download(
     let mut client = link.client(PULL).await?;
     let request = BlockRequest { hash: hash_to_wire(first), more: others.iter().map(hash_to_wire).collect() };
     let Block { data, more, .. } = with_timeout(PULL, client.get_block(request)).await?.into_inner();
-    let mut sent: HashMap<_, _> = more.into_iter().chain([data]).map(|bytes| (BlockHash::of(&bytes), bytes)).collect();
-    let fetched: HashMap<_, _> = hashes.iter().filter_map(|hash| sent.remove_entry(hash)).collect();
-    if !fetched.contains_key(first) {
+    let mut received_blocks: HashMap<_, _> =
+        more.into_iter().chain([data]).map(|bytes| (BlockHash::of(&bytes), bytes)).collect();
+    let requested_blocks: HashMap<_, _> = hashes.iter().filter_map(|hash| received_blocks.remove_entry(hash)).collect();
+    if !requested_blocks.contains_key(first) {
         return Err(Error::OtherBytes { block: *first });
     }
     let store = blocks.clone();
-    let all = fetched.values().cloned().collect::<Vec<_>>();
-    let put = fluvial_runtime::spawn_blocking(move || store.put_all(&all)).await;
-    put.map_err(|_| Error::Ending { op: PULL })?.map_err(Error::Store)?;
-    Ok(fetched)
+    let contents = requested_blocks.values().cloned().collect::<Vec<_>>();
+    let store_result = fluvial_runtime::spawn_blocking(move || store.put_all(&contents)).await;
+    store_result.map_err(|_| Error::Ending { op: PULL })?.map_err(Error::Store)?;
+    Ok(requested_blocks)
 }
 
 /// Fetches the missing blocks of these versions, but skips versions that were pulled this way before. It is meant for
@@ -367,24 +371,29 @@ pub async fn fetch_with(
 ) -> Result<(Bytes, Vec<Bytes>), Error> {
     more.truncate(NAMES_PER_CALL);
     let store = blocks.clone();
-    let others = more.clone();
-    let read = move || {
-        let first = store.get_and_keep(&hash)?;
-        let mut bytes = first.len();
+    let other_hashes = more.clone();
+    let read_local = move || {
+        let first_block = store.get_and_keep(&hash)?;
+        let mut total_bytes = first_block.len();
         let fits = |block: &Bytes| {
-            bytes += block.len();
-            bytes <= 1 << 20
+            total_bytes += block.len();
+            total_bytes <= 1 << 20
         };
-        Some((first.clone(), others.iter().filter_map(|hash| store.get_and_keep(hash)).take_while(fits).collect()))
+        Some((
+            first_block.clone(),
+            other_hashes.iter().filter_map(|hash| store.get_and_keep(hash)).take_while(fits).collect(),
+        ))
     };
     // An unreadable block is fetched again, like a missing one.
-    if let Some(here) = fluvial_runtime::spawn_blocking(read).await.map_err(|_| Error::Ending { op: PULL })? {
-        return Ok(here);
+    if let Some(local_blocks) =
+        fluvial_runtime::spawn_blocking(read_local).await.map_err(|_| Error::Ending { op: PULL })?
+    {
+        return Ok(local_blocks);
     }
     more.insert(0, hash);
-    let mut fetched = download(link, blocks, &more).await?;
-    let first = fetched.remove(&hash).ok_or(Error::OtherBytes { block: hash })?;
-    Ok((first, fetched.into_values().collect()))
+    let mut fetched_blocks = download(link, blocks, &more).await?;
+    let first_block = fetched_blocks.remove(&hash).ok_or(Error::OtherBytes { block: hash })?;
+    Ok((first_block, fetched_blocks.into_values().collect()))
 }
 
 /// Looks up the blocks `names` locally, for a hub that has lost them. Returns an encoded [`Block`] message with up to 1
@@ -392,13 +401,13 @@ pub async fn fetch_with(
 pub(crate) async fn find(blocks: BlockStore, names: BlockNames) -> Bytes {
     let read = move || {
         let hashes = names.hashes.iter().take(NAMES_PER_CALL).filter_map(|name| name[..].try_into().ok());
-        let found = hashes.filter_map(|hash| blocks.get(&BlockHash::from_bytes(hash)).ok().flatten());
-        let mut bytes = 0;
+        let local_blocks = hashes.filter_map(|hash| blocks.get(&BlockHash::from_bytes(hash)).ok().flatten());
+        let mut total_bytes = 0;
         let fits = |block: &Bytes| {
-            bytes += block.len();
-            bytes <= 1 << 20
+            total_bytes += block.len();
+            total_bytes <= 1 << 20
         };
-        Block { more: found.take_while(fits).collect(), ..Block::default() }.encode_to_vec().into()
+        Block { more: local_blocks.take_while(fits).collect(), ..Block::default() }.encode_to_vec().into()
     };
     fluvial_runtime::spawn_blocking(read).await.unwrap_or_default()
 }

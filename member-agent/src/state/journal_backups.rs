@@ -59,14 +59,14 @@ impl JournalBackups {
     /// Backs up the journal of each changed job whose pause has passed, or of all changed jobs if `is_last`. After a
     /// transient failure, a job stays in the queue.
     async fn save_changed(&self, is_last: bool) {
-        let due: Vec<(String, Gate)> = {
+        let due_jobs: Vec<(String, Gate)> = {
             let mut state = self.state();
             let now = Instant::now();
             state.not_before.retain(|_, time| *time > now && !is_last);
-            let due = state.changed.iter().filter(|(job, _)| !state.not_before.contains_key(*job));
-            due.map(|(job, gate)| (job.clone(), gate.clone())).collect()
+            let due_jobs = state.changed.iter().filter(|(job, _)| !state.not_before.contains_key(*job));
+            due_jobs.map(|(job, gate)| (job.clone(), gate.clone())).collect()
         };
-        for (job, gate) in due {
+        for (job, gate) in due_jobs {
             let started = Instant::now();
             // Take the job out of the queue. Dropping `retry` puts it back, unless `retry.forget()` was called.
             let retry = Retry { backups: self, job: &job, gate: self.state().changed.remove(&job) };

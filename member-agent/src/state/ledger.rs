@@ -115,10 +115,10 @@ impl Ledger {
             // `file` is absolute, so `open_private` does not put it into `dir`.
             drop(open_private(&file.to_string_lossy(), "make")?);
         }
-        let (connection, held) = rows::open(&dir.join("ledger.db"), secrets).map_err(|fault| fault.during("open"))?;
+        let (connection, state) = rows::open(&dir.join("ledger.db"), secrets).map_err(|fault| fault.during("open"))?;
         let inner = Inner {
             connection: Mutex::new(connection),
-            held: Mutex::new(held),
+            held: Mutex::new(state),
             changes: watch::Sender::new(()),
             report_changes: watch::Sender::new(()),
             secrets: secrets.clone(),
@@ -174,21 +174,22 @@ impl Ledger {
             return Ok(answer);
         }
         rows::write(&mut connection, &changes, &self.inner.secrets).map_err(|fault| fault.during(op))?;
-        let is_assigned = |change: &Change| matches!(change, Change::Assign(_) | Change::Forget(_));
-        let is_reported = |change: &Change| matches!(change, Change::StoreReport(..) | Change::Resend);
-        let assigned = changes.iter().any(is_assigned);
-        let reported = changes.iter().any(is_reported);
+        let affects_assignment = |change: &Change| matches!(change, Change::Assign(_) | Change::Forget(_));
+        let affects_report = |change: &Change| matches!(change, Change::StoreReport(..) | Change::Resend);
+        let assignments_changed = changes.iter().any(affects_assignment);
+        let reports_changed = changes.iter().any(affects_report);
         let has_unused_secret = {
             let mut state = self.state();
-            let dropped: HashSet<String> = changes.iter().flat_map(|change| dropped_secrets(&state, change)).collect();
+            let dropped_values: HashSet<String> =
+                changes.iter().flat_map(|change| dropped_secrets(&state, change)).collect();
             changes.into_iter().for_each(|change| state.apply(change));
-            let in_use = || state.all().flat_map(|entry| entry.assignment.secrets.0.values());
-            dropped.iter().any(|value| !in_use().any(|used| used == value))
+            let values_in_use = || state.all().flat_map(|entry| entry.assignment.secrets.0.values());
+            dropped_values.iter().any(|value| !values_in_use().any(|used| used == value))
         };
-        if assigned {
+        if assignments_changed {
             self.inner.changes.send_replace(());
         }
-        if reported {
+        if reports_changed {
             self.inner.report_changes.send_replace(());
         }
         if has_unused_secret {
@@ -229,13 +230,15 @@ impl Ledger {
         self.write("assign", |state| {
             let stored = state.get(&incoming.id).map(|entry| &*entry.assignment);
             // Compare `unassigned` too, so that an unassigned generation cannot be revived.
-            let content = stored.map(|stored| (stored.generation, (&stored.work, stored.unassigned)));
-            let content = content.as_ref().map(|(generation, content)| (*generation, content));
+            let stored_content = stored.map(|stored| (stored.generation, (&stored.work, stored.unassigned)));
+            let existing = stored_content.as_ref().map(|(generation, content)| (*generation, content));
             let offer = (incoming.generation, &(&incoming.work, false));
-            let decision = match content {
-                existing if same_history => accept(existing, offer),
-                existing if existing == Some(offer) => Acceptance::Duplicate,
-                _ => Acceptance::Accept,
+            let decision = if same_history {
+                accept(existing, offer)
+            } else if existing == Some(offer) {
+                Acceptance::Duplicate
+            } else {
+                Acceptance::Accept
             };
             let must_write = match decision {
                 Acceptance::Accept => true,
@@ -329,18 +332,19 @@ impl Ledger {
     /// another generation, or if the report equals the last one.
     pub fn report(&self, id: &str, generation: u64, report: &Report) -> Result<(), Error> {
         // Seed the sequence from the clock, so that it keeps increasing even if the ledger was lost.
-        let now = u64::try_from(Timestamp::now().as_microsecond()).unwrap_or_default();
+        let now_micros = u64::try_from(Timestamp::now().as_microsecond()).unwrap_or_default();
         self.write("report", |state| {
-            let is_current =
-                |entry: &&Entry| (entry.assignment.generation, entry.assignment.unassigned) == (generation, false);
+            let is_current = |entry: &&Entry| entry.assignment.generation == generation && !entry.assignment.unassigned;
             let Some(entry) = state.get(id).filter(is_current) else { return ((), None) };
-            let last = entry.last_report.as_deref();
-            if last.is_some_and(|last| (last.generation, &last.report) == (generation, report)) {
+            let last_report = entry.last_report.as_deref();
+            if last_report
+                .is_some_and(|last_report| (last_report.generation, &last_report.report) == (generation, report))
+            {
                 return ((), None);
             }
-            let sequence = last.map_or(now, |last| now.max(last.sequence + 1));
-            let reported = StoredReport { generation, sequence, report: report.clone() };
-            ((), Some(Change::StoreReport(id.to_owned(), reported.into())))
+            let sequence = last_report.map_or(now_micros, |last_report| now_micros.max(last_report.sequence + 1));
+            let stored_report = StoredReport { generation, sequence, report: report.clone() };
+            ((), Some(Change::StoreReport(id.to_owned(), stored_report.into())))
         })
     }
 

@@ -127,7 +127,8 @@ pub fn write_targets(
             .uri
             .is_folder()
             .then(|| Protected::against(&endpoint.folder_access).inside(Path::new(endpoint.uri.path())));
-        let protected = protected.iter().flat_map(Protected::paths).map(|path| path.to_string_lossy().into_owned());
+        let protected_paths =
+            protected.iter().flat_map(Protected::paths).map(|path| path.to_string_lossy().into_owned());
         Ok(WriteTargetSpec {
             path: endpoint.path.clone(),
             uri: location.uri.clone(),
@@ -135,7 +136,7 @@ pub fn write_targets(
             options: location.options.clone(),
             read_only: read_only_paths.contains(&endpoint.path),
             hidden: endpoint.hidden_paths().collect(),
-            protected: protected.collect(),
+            protected: protected_paths.collect(),
             confined: !location.selection.folder_access.is_unrestricted(),
             owner: None,
             hold: None,

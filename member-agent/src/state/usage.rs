@@ -81,27 +81,27 @@ impl Meter {
         self.with_outbox(move |_, outbox| outbox.add(Some(&id), &entries)).await
     }
 
-    /// Saves the read counters and sends usage reports, both periodically, until the future is dropped. `in_pods` lists
-    /// the datasets that pods on this machine have mounted.
-    pub(crate) async fn run(self: Arc<Self>, in_pods: impl Fn() -> Vec<DatasetKey> + Sync) {
+    /// Saves the read counters and sends usage reports, both periodically, until the future is dropped.
+    /// `datasets_in_pods` lists the datasets that pods on this machine have mounted.
+    pub(crate) async fn run(self: Arc<Self>, datasets_in_pods: impl Fn() -> Vec<DatasetKey> + Sync) {
         let saving = async {
-            let mut noted = Instant::now();
+            let mut mounts_listed_at = Instant::now();
             let mut is_failing = false;
             loop {
                 tokio::time::sleep(TICK).await;
-                let mut mounted = Vec::new();
-                if noted.elapsed() >= MOUNTED_INTERVAL {
-                    mounted = in_pods();
-                    noted = Instant::now();
+                let mut mounted_datasets = Vec::new();
+                if mounts_listed_at.elapsed() >= MOUNTED_INTERVAL {
+                    mounted_datasets = datasets_in_pods();
+                    mounts_listed_at = Instant::now();
                 }
-                let saved = self.with_outbox(move |meter, outbox| meter.save(outbox, &mounted)).await;
+                let save_result = self.with_outbox(move |meter, outbox| meter.save(outbox, &mounted_datasets)).await;
                 // Warn only at the first of a series of failures.
-                if let Err(status) = &saved
+                if let Err(status) = &save_result
                     && !is_failing
                 {
                     tracing::warn!("cannot save usage; it is kept in memory: {}", status.message());
                 }
-                is_failing = saved.is_err();
+                is_failing = save_result.is_err();
             }
         };
         let reporting = async {
@@ -162,10 +162,10 @@ impl Meter {
         let _sending = self.sending.lock().await;
         loop {
             let now = Instant::now();
-            let next = self.with_outbox(move |meter, outbox| {
+            let next_batch = self.with_outbox(move |meter, outbox| {
                 outbox.next_batch(|entry| meter.throttle.locked().is_due(entry, now))
             });
-            let Some(mut batch) = next.await? else { return Ok(()) };
+            let Some(mut batch) = next_batch.await? else { return Ok(()) };
             batch.sent_at = Timestamp::now();
             let report = UsageReport { batch: serde_json::json!(batch).to_string().into() };
             let send = async |mut hub: Client| hub.report_usage(report).await;
@@ -190,12 +190,12 @@ impl Meter {
         call: impl FnOnce(&Self, &mut Outbox) -> Result<T, outbox::Error> + Send + 'static,
     ) -> Result<T, Status> {
         let meter = self.clone();
-        let done = fluvial_runtime::spawn_blocking(move || {
+        let thread = fluvial_runtime::spawn_blocking(move || {
             let mut slot = meter.outbox.locked();
             let outbox = slot.take().map_or_else(|| Outbox::open(&meter.data_dir), Ok)?;
             call(&meter, slot.insert(outbox))
         });
-        let done = done.await.map_err(|_| Status::unavailable("the agent is shutting down"))?;
-        done.map_err(|error| Status::unavailable(chain(&error)))
+        let result = thread.await.map_err(|_| Status::unavailable("the agent is shutting down"))?;
+        result.map_err(|error| Status::unavailable(chain(&error)))
     }
 }

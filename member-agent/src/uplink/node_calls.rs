@@ -32,17 +32,19 @@ enum Answer {
 
 /// Asks the hubs, one after another, until one answers.
 async fn ask(uplink: &Uplink, question: &HubRequest) -> Result<Answer, Status> {
-    let mut last = Status::unavailable("no hub is known: join again");
+    let mut last_error = Status::unavailable("no hub is known: join again");
     for hub in &uplink.agent.hubs {
         match tokio::time::timeout(RESPONSE_TIMEOUT, Box::pin(ask_hub(uplink, hub, question))).await {
             Ok(Ok(answer)) => return Ok(answer),
             // Keep an earlier hub's refusal as the error: it says more than a later hub's failure.
-            _ if matches!(last.code(), Code::Unauthenticated | Code::PermissionDenied) => {}
-            Ok(Err(status)) => last = status,
-            Err(_) => last = Status::deadline_exceeded(format!("hub {hub} did not answer within {RESPONSE_TIMEOUT:?}")),
+            _ if matches!(last_error.code(), Code::Unauthenticated | Code::PermissionDenied) => {}
+            Ok(Err(status)) => last_error = status,
+            Err(_) => {
+                last_error = Status::deadline_exceeded(format!("hub {hub} did not answer within {RESPONSE_TIMEOUT:?}"));
+            }
         }
     }
-    Err(last)
+    Err(last_error)
 }
 
 /// Connects to one hub, and sends it the request.
@@ -68,14 +70,14 @@ pub(super) async fn member(uplink: &mut Uplink) -> Result<String, SessionError> 
     if uplink.pod.is_some() {
         return uplink.agent.member.clone().ok_or(SessionError::NoAgentAddress);
     }
-    let found = match ask(uplink, &HubRequest::FindMember).await {
+    let hub_answer = match ask(uplink, &HubRequest::FindMember).await {
         Ok(Answer::Member(address)) => Ok(address),
         Ok(Answer::Certificate(_)) => Ok(String::new()),
         Err(status) => Err(status),
     };
-    match (found, uplink.agent.member.clone()) {
-        (Ok(address), known) if !address.is_empty() => {
-            if known.as_ref() != Some(&address) {
+    match (hub_answer, uplink.agent.member.clone()) {
+        (Ok(address), saved_address) if !address.is_empty() => {
+            if saved_address.as_ref() != Some(&address) {
                 uplink.agent.member = Some(address.clone());
                 if let Err(error) = uplink.dir.set_agent(&uplink.agent) {
                     tracing::warn!(
@@ -86,11 +88,11 @@ pub(super) async fn member(uplink: &mut Uplink) -> Result<String, SessionError> 
             }
             Ok(address)
         }
-        (Ok(_), Some(known)) => Ok(known),
+        (Ok(_), Some(saved_address)) => Ok(saved_address),
         (Ok(_), None) => Err(SessionError::NoAgentAddress),
-        (Err(status), Some(known)) => {
+        (Err(status), Some(saved_address)) => {
             tracing::debug!(why = status.message(), "no hub returned the cluster agent's address");
-            Ok(known)
+            Ok(saved_address)
         }
         (Err(status), None) => Err(SessionError::Refused(Box::new(status))),
     }

@@ -99,7 +99,7 @@ fn reply(id: u64, answer: Result<Bytes, Problem>) -> AskReply {
 
 /// Reads a range of a job's log. Returns the offset at which the data starts (a big-endian u64), followed by the data.
 async fn read_log(ReadLog { operation, offset, length }: ReadLog, logs: Logs) -> Result<Bytes, Problem> {
-    let failed = |why: String| problem(Reason::Internal, format!("read log: {why}"));
+    let internal_problem = |why: String| problem(Reason::Internal, format!("read log: {why}"));
     // Validate the operation id, which becomes part of a path.
     if !operation.chars().all(|letter| letter.is_ascii_alphanumeric() || letter == '-') {
         return Err(problem(Reason::Invalid, "read log: invalid operation id".to_owned()));
@@ -111,8 +111,9 @@ async fn read_log(ReadLog { operation, offset, length }: ReadLog, logs: Logs) ->
         return Ok([&offset.to_be_bytes()[..], &text].concat().into());
     }
     let read = move || processes::log::read(&processes.log(&operation), offset, length);
-    let read =
-        fluvial_runtime::spawn_blocking(read).await.map_err(|_| failed("the agent is shutting down".to_owned()))?;
-    let (begins, text) = read.map_err(|error| failed(error.to_string()))?;
-    Ok([&begins.to_be_bytes()[..], &text].concat().into())
+    let read_result = fluvial_runtime::spawn_blocking(read)
+        .await
+        .map_err(|_| internal_problem("the agent is shutting down".to_owned()))?;
+    let (start_offset, text) = read_result.map_err(|error| internal_problem(error.to_string()))?;
+    Ok([&start_offset.to_be_bytes()[..], &text].concat().into())
 }

@@ -30,15 +30,18 @@ pub(super) struct Schedule {
 /// Computes when the current certificate is to be renewed. `jitter`, from 0 to 1, spreads the renewals of different
 /// agents.
 pub(super) fn schedule(uplink: &Uplink, jitter: f64) -> Result<Schedule, RenewalError> {
-    let current = uplink.credentials.current();
-    let leaf = identity::verified(&current.bundle, &uplink.agent.trust_domain).map_err(RenewalError::Identity)?;
+    let credentials = uplink.credentials.current();
+    let leaf = identity::verified(&credentials.bundle, &uplink.agent.trust_domain).map_err(RenewalError::Identity)?;
     let now = Timestamp::now();
-    let left = Duration::try_from(leaf.not_after.duration_since(now)).unwrap_or_default();
-    let retry_delay = (left / 20).clamp(Duration::from_secs(2), Duration::from_secs(600));
-    let due_in = match due(leaf.lifetime_start(), leaf.not_after, now, jitter) {
-        _ if is_from_the_future(uplink, &leaf) => Duration::ZERO,
-        Due::Now => Duration::ZERO,
-        Due::In(wait) => wait,
+    let remaining_validity = Duration::try_from(leaf.not_after.duration_since(now)).unwrap_or_default();
+    let retry_delay = (remaining_validity / 20).clamp(Duration::from_secs(2), Duration::from_secs(600));
+    let due_in = if is_from_the_future(uplink, &leaf) {
+        Duration::ZERO
+    } else {
+        match due(leaf.lifetime_start(), leaf.not_after, now, jitter) {
+            Due::Now => Duration::ZERO,
+            Due::In(wait) => wait,
+        }
     };
     Ok(Schedule { due_in, retry_delay })
 }

@@ -73,13 +73,13 @@ struct Session<'a> {
 /// Opens a session and runs it until it ends.
 pub(super) async fn hold(uplink: &mut Uplink, address: &str) -> Result<Ended, SessionError> {
     let cancel = uplink.cancel.clone();
-    let (out, queue) = mpsc::channel(OUTBOUND);
+    let (outbound, outbound_queue) = mpsc::channel(OUTBOUND);
     let opening = async {
         let channel = match uplink.agent.node {
             None => connect::connect(address, uplink.credentials.client_config()).await,
             Some(_) => {
-                let member = Identity::Cluster { name: uplink.agent.cluster.clone() };
-                uplink.dialler.channel(address, &member)
+                let cluster_agent = Identity::Cluster { name: uplink.agent.cluster.clone() };
+                uplink.dialler.channel(address, &cluster_agent)
             }
         };
         let channel = channel.map_err(SessionError::Connect)?;
@@ -87,13 +87,13 @@ pub(super) async fn hold(uplink: &mut Uplink, address: &str) -> Result<Ended, Se
         let newest_epoch = uplink.ledger.newest_epoch();
         let agent_report = encode_agent_report(&uplink.profile.borrow_and_update());
         let hello = Hello { epoch: position.epoch, cursor: position.cursor, agent_report, newest_epoch };
-        out.try_send(envelope(Outbound::Hello(hello))).map_err(|_| SessionError::Stuck)?;
+        outbound.try_send(envelope(Outbound::Hello(hello))).map_err(|_| SessionError::Stuck)?;
         let mut client = AgentServiceClient::new(channel.clone());
-        let open = client.session(RequestStream::new(ReceiverStream::new(queue)));
-        let opened = tokio::time::timeout(OPEN_TIMEOUT, open).await.map_err(|_| SessionError::Silent(OPEN_TIMEOUT))?;
+        let call = client.session(RequestStream::new(ReceiverStream::new(outbound_queue)));
+        let opened = tokio::time::timeout(OPEN_TIMEOUT, call).await.map_err(|_| SessionError::Silent(OPEN_TIMEOUT))?;
         Ok::<_, SessionError>((channel, opened.map_err(|status| SessionError::Refused(Box::new(status)))?.into_inner()))
     };
-    let (channel, received) = tokio::select! {
+    let (channel, inbound) = tokio::select! {
         biased;
         () = cancel.cancelled() => return Ok(Ended::Stop),
         opened = opening => opened?,
@@ -101,7 +101,7 @@ pub(super) async fn hold(uplink: &mut Uplink, address: &str) -> Result<Ended, Se
     let session = Session {
         uplink,
         address,
-        out,
+        out: outbound,
         welcomed: None,
         mentioned: None,
         same_history: true,
@@ -112,7 +112,7 @@ pub(super) async fn hold(uplink: &mut Uplink, address: &str) -> Result<Ended, Se
         asks: JoinSet::new(),
         queued_asks: VecDeque::new(),
     };
-    session.run(channel, received).await
+    session.run(channel, inbound).await
 }
 
 /// Whether the stored assignment `held` stays although a hub that is recovering from a restore sends different work for
@@ -131,73 +131,74 @@ fn encode_agent_report(report: &AgentReport) -> bytes::Bytes {
 
 impl Session<'_> {
     /// Handles the hub's messages, and sends heartbeats and reports, until the session ends.
-    async fn run(mut self, channel: Channel, mut received: Streaming<HubMessage>) -> Result<Ended, SessionError> {
+    async fn run(mut self, channel: Channel, mut inbound: Streaming<HubMessage>) -> Result<Ended, SessionError> {
         let cancel = self.uplink.cancel.clone();
-        let mut changes = self.uplink.ledger.report_changes();
-        let mut profiles = self.uplink.profile.clone();
-        let mut beat = tokio::time::interval(HEARTBEAT);
-        beat.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let silence = tokio::time::sleep(IDLE_TIMEOUT);
-        tokio::pin!(silence);
+        let mut report_changes = self.uplink.ledger.report_changes();
+        let mut agent_reports = self.uplink.profile.clone();
+        let mut heartbeat_timer = tokio::time::interval(HEARTBEAT);
+        heartbeat_timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let idle_timer = tokio::time::sleep(IDLE_TIMEOUT);
+        tokio::pin!(idle_timer);
         // The jitter of the renewal time is chosen once per session. That is once per certificate, because each new
         // certificate starts a new session.
         let jitter = rand::random();
-        let (renewal, mut renew_again) = self.renewal(jitter);
-        tokio::pin!(renewal);
+        let (renewal_timer, mut renewal_retry_delay) = self.renewal(jitter);
+        tokio::pin!(renewal_timer);
         loop {
             tokio::select! {
                 // Poll for messages before the idle timer. If this process was paused, both are ready, and the hub must
                 // not be taken for dead.
                 biased;
                 () = cancel.cancelled() => return Ok(Ended::Stop),
-                message = received.message() => {
-                    silence.as_mut().reset(Instant::now() + IDLE_TIMEOUT);
+                message = inbound.message() => {
+                    idle_timer.as_mut().reset(Instant::now() + IDLE_TIMEOUT);
                     let message = message.map_err(|status| SessionError::Refused(Box::new(status)))?.ok_or(SessionError::Closed)?;
                     if let Some(ended) = self.receive(message, &channel).await? {
                         return Ok(ended);
                     }
                     if let Some(wait) = self.renew_after.take() {
-                        renewal.as_mut().reset(Instant::now() + wait);
+                        renewal_timer.as_mut().reset(Instant::now() + wait);
                     }
                 }
-                () = &mut silence => return Err(SessionError::Silent(IDLE_TIMEOUT)),
+                () = &mut idle_timer => return Err(SessionError::Silent(IDLE_TIMEOUT)),
                 Some(answer) = self.asks.join_next() => {
                     self.start_query();
                     if let Ok(answer) = answer {
                         self.send(Outbound::Reply(answer)).await?;
                     }
                 }
-                _ = beat.tick() => {
+                _ = heartbeat_timer.tick() => {
                     // Check the renewal time against the wall clock, because the monotonic timer misses system suspends
                     // and clock changes.
-                    if renewal.deadline() > Instant::now() + renew_again
+                    if renewal_timer.deadline() > Instant::now() + renewal_retry_delay
                         && let Ok(schedule) = renew::schedule(self.uplink, jitter)
                         && schedule.due_in.is_zero()
                     {
-                        renewal.as_mut().reset(Instant::now());
-                        renew_again = schedule.retry_delay;
+                        renewal_timer.as_mut().reset(Instant::now());
+                        renewal_retry_delay = schedule.retry_delay;
                     }
                     self.heartbeats += 1;
                     self.send(Outbound::Heartbeat(Heartbeat { sequence: self.heartbeats })).await?;
                     self.send_reports().await?;
                 }
-                Ok(()) = changes.changed() => {
-                    changes.borrow_and_update();
+                Ok(()) = report_changes.changed() => {
+                    report_changes.borrow_and_update();
                     self.send_reports().await?;
                 }
-                Ok(()) = profiles.changed() => {
-                    let report = encode_agent_report(&profiles.borrow_and_update());
+                Ok(()) = agent_reports.changed() => {
+                    let report = encode_agent_report(&agent_reports.borrow_and_update());
                     self.send(Outbound::AgentReport(report)).await?;
                 }
-                () = &mut renewal, if self.welcomed.is_some() => {
+                () = &mut renewal_timer, if self.welcomed.is_some() => {
                     // A node's session is with its cluster's agent, which cannot renew certificates.
-                    let hub = self.uplink.agent.node.is_none().then(|| channel.clone());
-                    match renew::renew(self.uplink, hub).await {
+                    let hub_channel = self.uplink.agent.node.is_none().then(|| channel.clone());
+                    match renew::renew(self.uplink, hub_channel).await {
                         Ok(()) => return Ok(Ended::Renewed),
                         Err(error) => {
-                            tracing::warn!(error = &error as &dyn std::error::Error, "retrying in {renew_again:?}");
-                            renewal.as_mut().reset(Instant::now() + renew_again);
-                            renew_again = self.renewal(jitter).1;
+                            let error = &error as &dyn std::error::Error;
+                            tracing::warn!(error, "retrying in {renewal_retry_delay:?}");
+                            renewal_timer.as_mut().reset(Instant::now() + renewal_retry_delay);
+                            renewal_retry_delay = self.renewal(jitter).1;
                         }
                     }
                 }
@@ -223,9 +224,9 @@ impl Session<'_> {
 
     /// Handles one message from the hub. Returns a value only if the message ends the session.
     async fn receive(&mut self, message: HubMessage, channel: &Channel) -> Result<Option<Ended>, SessionError> {
-        let welcomed = self.welcomed.is_some();
+        let is_welcomed = self.welcomed.is_some();
         match message.message {
-            Some(Inbound::Welcome(welcome)) if !welcomed => self.welcome(welcome, channel).await?,
+            Some(Inbound::Welcome(welcome)) if !is_welcomed => self.welcome(welcome, channel).await?,
             Some(Inbound::Welcome(_)) => {
                 return Err(SessionError::Protocol("the hub sent this agent a second welcome message"));
             }
@@ -239,9 +240,9 @@ impl Session<'_> {
             Some(Inbound::Nodes(nodes)) => match serde_json::from_slice::<Vec<Node>>(&nodes) {
                 // Only a node takes the list of nodes from its session. The cluster agent makes the list itself.
                 Ok(nodes) if self.uplink.agent.node.is_some() => {
-                    self.uplink.sharing.send_if_modified(|known| {
-                        let changed = *known != nodes;
-                        *known = nodes;
+                    self.uplink.sharing.send_if_modified(|known_nodes| {
+                        let changed = *known_nodes != nodes;
+                        *known_nodes = nodes;
                         changed
                     });
                 }
@@ -251,7 +252,7 @@ impl Session<'_> {
             // This is a type of message that only a newer hub knows.
             None => {}
             // The messages above may come at any time. Those below are valid only after the welcome.
-            Some(_) if !welcomed => return Err(SessionError::Protocol("the hub did not begin with a welcome")),
+            Some(_) if !is_welcomed => return Err(SessionError::Protocol("the hub did not begin with a welcome")),
             Some(Inbound::Assign(assign)) => self.assign(assign).await?,
             // A hub that was restored from a snapshot may not know of newer work. So keep the work until it has
             // recovered.
@@ -259,8 +260,8 @@ impl Session<'_> {
                 self.acknowledge(withdraw.id, withdraw.generation, RECOVERY_REFUSAL.to_owned()).await?;
             }
             Some(Inbound::Withdraw(withdraw)) => {
-                if let Some(mentioned) = &mut self.mentioned {
-                    mentioned.remove(&withdraw.id);
+                if let Some(mentioned_ids) = &mut self.mentioned {
+                    mentioned_ids.remove(&withdraw.id);
                 }
                 // The acknowledgement promises that the change is on disk, so the ledger comes first.
                 let id = withdraw.id.clone();
@@ -318,8 +319,8 @@ impl Session<'_> {
     async fn welcome(&mut self, welcome: Welcome, channel: &Channel) -> Result<(), SessionError> {
         let epoch = welcome.epoch;
         let position = self.uplink.ledger.position();
-        let newest = self.ledger(move |ledger| ledger.record_epoch(epoch)).await?;
-        if epoch < newest {
+        let newest_epoch = self.ledger(move |ledger| ledger.record_epoch(epoch)).await?;
+        if epoch < newest_epoch {
             return Err(SessionError::Protocol("the hub is one of the hubs replaced by a restore"));
         }
         self.same_history = epoch == position.epoch;
@@ -362,13 +363,13 @@ impl Session<'_> {
     /// Stores an assignment in the ledger, and then acknowledges it. If the agent refuses it, the acknowledgement says
     /// why.
     async fn assign(&mut self, assign: Assign) -> Result<(), SessionError> {
-        let Assign { id, generation, work, secrets, features: needed } = assign;
-        if let Some(mentioned) = &mut self.mentioned {
+        let Assign { id, generation, work, secrets, features: needed_features } = assign;
+        if let Some(mentioned_ids) = &mut self.mentioned {
             // Record the id even if the assignment is refused below. The hub still wants it, so the full sync must not
             // unassign it.
-            mentioned.insert(id.clone());
+            mentioned_ids.insert(id.clone());
         }
-        if let Some(why) = features::too_old("this agent", &features::supported(), &needed) {
+        if let Some(why) = features::too_old("this agent", &features::supported(), &needed_features) {
             return self.acknowledge(id, generation, why).await;
         }
         let work = match Work::from_json(&work) {
@@ -385,7 +386,7 @@ impl Session<'_> {
         let secrets = Secrets(secrets.into_iter().collect());
         let incoming = Assignment { id: id.clone(), generation, work, secrets, unassigned: false };
         if self.hub_recovering
-            && self.uplink.ledger.assignment(&id).is_some_and(|held| keeps_existing(&held, &incoming))
+            && self.uplink.ledger.assignment(&id).is_some_and(|existing| keeps_existing(&existing, &incoming))
         {
             return self.acknowledge(id, generation, RECOVERY_REFUSAL.to_owned()).await;
         }
@@ -394,8 +395,8 @@ impl Session<'_> {
             self.acknowledge(id.clone(), generation, String::new()).await?;
         }
         let same_history = self.same_history;
-        let accepted = self.ledger(move |ledger| ledger.assign(&incoming, same_history)).await?;
-        let refused = match accepted {
+        let acceptance = self.ledger(move |ledger| ledger.assign(&incoming, same_history)).await?;
+        let refusal = match acceptance {
             Acceptance::Accept | Acceptance::Duplicate => String::new(),
             Acceptance::Stale => "a later generation is known".to_owned(),
             Acceptance::Contradiction => {
@@ -407,7 +408,7 @@ impl Session<'_> {
                 "this generation is already known with different content".to_owned()
             }
         };
-        self.acknowledge(id, generation, refused).await
+        self.acknowledge(id, generation, refusal).await
     }
 
     /// Acknowledges an assignment or its withdrawal. `refused` says why it was refused, and is empty if it was

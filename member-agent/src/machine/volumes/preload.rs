@@ -76,7 +76,7 @@ impl Volumes {
         let request =
             PrefetchRequest { uid: dataset.uid.clone(), root, paths: Vec::new(), page_cache, most_bytes: None };
         let progress = watch::Sender::new(PrefetchProgress::default());
-        let mut changes = progress.subscribe();
+        let mut progress_changes = progress.subscribe();
 
         // Retry after transient errors, and while the cache has not prepared the version yet.
         let prefetch = async {
@@ -85,30 +85,30 @@ impl Volumes {
                     Err(error) if error.is_transient() || matches!(error, EngineError::NotPrepared { .. }) => {
                         tokio::time::sleep(RETRY_DELAY).await;
                     }
-                    ended => return ended,
+                    outcome => return outcome,
                 }
             }
         };
         tokio::pin!(prefetch);
-        let ended = loop {
+        let outcome = loop {
             tokio::select! {
-                ended = &mut prefetch => break ended,
-                Ok(()) = changes.changed() => {
-                    let PrefetchProgress { bytes_done, bytes_total, .. } = *changes.borrow_and_update();
+                outcome = &mut prefetch => break outcome,
+                Ok(()) = progress_changes.changed() => {
+                    let PrefetchProgress { bytes_done, bytes_total, .. } = *progress_changes.borrow_and_update();
                     updates.send_replace(LoadProgress { over: false, bytes_done, bytes_total });
                 }
             }
         };
 
         // Warn if anything was left out, and let the waiting pods start in any case.
-        let left_out = match ended {
+        let why_incomplete = match outcome {
             Ok(PrefetchProgress { without_space, page_cache_left_out: 0, .. }) => without_space,
             Ok(PrefetchProgress { page_cache_left_out, .. }) => {
                 Some(format!("{page_cache_left_out} bytes are on disk only"))
             }
             Err(error) => Some(chain(&error)),
         };
-        if let Some(why) = left_out {
+        if let Some(why) = why_incomplete {
             tracing::warn!(dataset = dataset.name, "pods are starting before the dataset is fully loaded: {why}");
         }
         self.loads().remove(&(dataset.uid, root));

@@ -49,12 +49,12 @@ impl VolumeReconciler {
     /// Updates the mount whenever the ledger or the engine changes, and again after a failure. In between, it publishes
     /// the mount's state.
     async fn run(self) {
-        let mut changes = self.shared.ledger.changes();
+        let mut ledger_changes = self.shared.ledger.changes();
         let mut view = None;
         let Volume { dataset, backing, .. } = &self.volume;
         let mut engine = (*backing != Backing::Native).then(|| self.shared.engines.attach(&dataset.uid));
         loop {
-            changes.borrow_and_update();
+            ledger_changes.borrow_and_update();
             let retry_delay = match self.update(&mut view, engine.as_mut()).await {
                 Ok(()) => None,
                 Err(problem) => {
@@ -65,7 +65,7 @@ impl VolumeReconciler {
             };
             loop {
                 tokio::select! {
-                    _ = changes.changed() => break,
+                    _ = ledger_changes.changed() => break,
                     () = after(retry_delay) => break,
                     Some(Ok(())) = async { Some(engine.as_mut()?.state.changed().await) } => break,
                     mount_state = next_change(&mut view) => self.publish(mount_state),
@@ -103,16 +103,16 @@ impl VolumeReconciler {
         }
 
         // A volume named `NAME@REF` stays at its version.
-        let assigned = self.shared.cache_work(dataset);
-        let owner = assigned.as_ref().and_then(|(work, _)| work.owner);
-        let version = |root| MountContent::Version(ShownVersion { root, top_mode: None, owner });
+        let cache_assignment = self.shared.cache_work(dataset);
+        let owner = cache_assignment.as_ref().and_then(|(work, _)| work.owner);
+        let content_of_version = |root| MountContent::Version(ShownVersion { root, top_mode: None, owner });
         if let Some(pin) = pin {
-            return self.apply(view, version(pin.root)).await;
+            return self.apply(view, content_of_version(pin.root)).await;
         }
 
         // A writable volume shows the sources, if it may use their cloud identities. Any other volume shows the current
         // version.
-        let Some((work, secrets)) = assigned else { return Ok(()) };
+        let Some((work, secrets)) = cache_assignment else { return Ok(()) };
         let may_use_identities = work
             .write_targets
             .iter()
@@ -134,7 +134,7 @@ impl VolumeReconciler {
         } else if work.only_pinned {
             return Ok(());
         } else {
-            version(work.root.parse().map_err(|error| chain(&error))?)
+            content_of_version(work.root.parse().map_err(|error| chain(&error))?)
         };
         self.apply(view, content).await
     }
@@ -178,25 +178,27 @@ impl VolumeReconciler {
     /// Publishes the mount's state to its watchers: the latest failed read, whether pods have written, the confirmed
     /// hold (request to stop writing), and the volume's status.
     fn publish(&self, state: MountState) {
-        self.shared.failed_reads.send_if_modified(|all| {
-            let before = match state.slot.failed_read.clone() {
-                Some(failed) => all.insert(self.volume.failure_key(), failed),
-                None => all.remove(&self.volume.failure_key()),
+        self.shared.failed_reads.send_if_modified(|failed_reads| {
+            let previous_failure = match state.slot.failed_read.clone() {
+                Some(failure) => failed_reads.insert(self.volume.failure_key(), failure),
+                None => failed_reads.remove(&self.volume.failure_key()),
             };
-            before != state.slot.failed_read
+            previous_failure != state.slot.failed_read
         });
         let written = state.slot.written;
         if self.volume.writable && !written.is_empty() {
-            self.shared.written.send_if_modified(|all| {
-                all.insert(self.volume.dataset.cache_id(), written.clone()).as_ref() != Some(&written)
+            self.shared.written.send_if_modified(|written_by_cache| {
+                let previously_written = written_by_cache.insert(self.volume.dataset.cache_id(), written.clone());
+                previously_written.as_ref() != Some(&written)
             });
         }
         self.shared.holds.send_if_modified(|holds| {
             if !self.volume.writable {
                 return false;
             }
-            let own = holds.get_mut(&self.volume.dataset.cache_id());
-            own.is_some_and(|own| std::mem::replace(own, state.slot.held.clone()) != state.slot.held)
+            let Some(confirmed_hold) = holds.get_mut(&self.volume.dataset.cache_id()) else { return false };
+            let previous_hold = std::mem::replace(confirmed_hold, state.slot.held.clone());
+            previous_hold != state.slot.held
         });
         let new_status = VolumeStatus { mounted: state.slot.serving, problem: state.problem.unwrap_or_default() };
         self.volume_status.send_if_modified(|status| {

@@ -43,15 +43,17 @@ pub(crate) struct Place {
 
 /// For each source, the directory that its path leads to now, with its inode and the mounts that affect it.
 pub(crate) fn places(sources: &[Endpoint]) -> Vec<Place> {
-    let table = mounted_below(Path::new("/")).unwrap_or_default();
-    let place = |source: &Endpoint| {
+    let mount_table = mounted_below(Path::new("/")).unwrap_or_default();
+    let place_of = |source: &Endpoint| {
         let root = real_path(&Path::new("/").join(source.uri.path()));
-        let own = table.iter().filter(|mount| root.starts_with(&mount.directory)).max_by_key(|mount| &mount.directory);
-        let below = table.iter().filter(|mount| mount.directory != root && mount.directory.starts_with(&root));
-        let mounts = own.into_iter().chain(below).cloned().collect();
+        let enclosing_mount =
+            mount_table.iter().filter(|mount| root.starts_with(&mount.directory)).max_by_key(|mount| &mount.directory);
+        let nested_mounts =
+            mount_table.iter().filter(|mount| mount.directory != root && mount.directory.starts_with(&root));
+        let mounts = enclosing_mount.into_iter().chain(nested_mounts).cloned().collect();
         Place { inode: std::fs::metadata(&root).ok().map(|metadata| (metadata.dev(), metadata.ino())), mounts, root }
     };
-    sources.iter().map(place).collect()
+    sources.iter().map(place_of).collect()
 }
 
 struct Folder {
@@ -139,20 +141,20 @@ fn handle(folders: &[Folder], inbox: &Inbox, event: notify::Result<Event>) -> Re
     if event.need_rescan() {
         return Err(Interruption::Overflow);
     }
-    let is_gone = matches!(event.kind, EventKind::Remove(_) | EventKind::Modify(ModifyKind::Name(_)));
-    let is_unfinished =
+    let is_removal_or_rename = matches!(event.kind, EventKind::Remove(_) | EventKind::Modify(ModifyKind::Name(_)));
+    let is_being_written =
         matches!(event.kind, EventKind::Create(CreateKind::File) | EventKind::Modify(ModifyKind::Data(_)));
     for folder in folders {
         // Start again if the root is gone or a file system was unmounted, since mounting it again does not bring its
         // watches back.
-        if is_gone && (event.paths.contains(&folder.root) || event.info() == Some("unmount")) {
+        if is_removal_or_rename && (event.paths.contains(&folder.root) || event.info() == Some("unmount")) {
             return Err(Interruption::Replaced);
         }
         for path in event.paths.iter().filter_map(|path| folder.path_of(path, event.kind)) {
             if matches!(event.kind, EventKind::Create(CreateKind::File) | EventKind::Remove(RemoveKind::File)) {
-                inbox.count(is_gone);
+                inbox.count(is_removal_or_rename);
             }
-            inbox.add(path, is_unfinished);
+            inbox.add(path, is_being_written);
         }
     }
     Ok(())

@@ -30,11 +30,11 @@ fn subscribers() -> MutexGuard<'static, Vec<Weak<Subscriber>>> {
 
 impl Subscriber {
     pub(crate) fn new(queue: Queue, source: Endpoint, inbox: Arc<Inbox>) -> Arc<Self> {
-        let new = Arc::new(Self { queue, source, inbox });
-        let mut all = subscribers();
-        all.retain(|other| other.strong_count() > 0);
-        all.push(Arc::downgrade(&new));
-        new
+        let subscriber = Arc::new(Self { queue, source, inbox });
+        let mut all_subscribers = subscribers();
+        all_subscribers.retain(|other| other.strong_count() > 0);
+        all_subscribers.push(Arc::downgrade(&subscriber));
+        subscriber
     }
 
     /// Receives one batch of messages, passes their paths to the sources that they concern, and deletes the messages
@@ -59,20 +59,23 @@ impl Subscriber {
             }
             return false;
         };
-        let peers: Vec<_> =
-            subscribers().iter().filter_map(Weak::upgrade).filter(|peer| peer.queue.is_same(&self.queue)).collect();
-        let mut are_all_taken = true;
+        let queue_subscribers: Vec<_> = subscribers()
+            .iter()
+            .filter_map(Weak::upgrade)
+            .filter(|subscriber| subscriber.queue.is_same(&self.queue))
+            .collect();
+        let mut all_have_sources = true;
         for object in objects.chunks(1) {
-            let mut is_taken = false;
-            for peer in &peers {
-                for path in paths_in(&peer.source.uri, &peer.source.path, object) {
+            let mut has_source = false;
+            for subscriber in &queue_subscribers {
+                for path in paths_in(&subscriber.source.uri, &subscriber.source.path, object) {
                     let is_unfinished = false;
-                    peer.inbox.add(path, is_unfinished);
-                    is_taken = true;
+                    subscriber.inbox.add(path, is_unfinished);
+                    has_source = true;
                 }
             }
-            are_all_taken &= is_taken;
+            all_have_sources &= has_source;
         }
-        are_all_taken
+        all_have_sources
     }
 }

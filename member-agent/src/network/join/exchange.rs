@@ -73,21 +73,21 @@ impl JoiningAgent {
     /// Opens the directory, failing if it belongs to another cluster or node.
     pub(super) fn new(data_dir: &Path, cluster: Option<String>, node: Option<String>) -> Result<Self, Error> {
         let dir = DataDir::open(data_dir).map_err(Error::Identity)?;
-        let known = dir.agent().map_err(Error::Identity)?;
-        let cluster = cluster.or_else(|| known.as_ref().map(|known| known.cluster.clone()));
-        let newcomer = Self { dir, known, cluster, node };
-        if let Some(asked) = &newcomer.cluster {
-            newcomer.check_cluster(asked)?;
+        let stored_agent = dir.agent().map_err(Error::Identity)?;
+        let cluster = cluster.or_else(|| stored_agent.as_ref().map(|stored_agent| stored_agent.cluster.clone()));
+        let newcomer = Self { dir, known: stored_agent, cluster, node };
+        if let Some(requested_cluster) = &newcomer.cluster {
+            newcomer.check_cluster(requested_cluster)?;
         }
-        if let Some(known) = &newcomer.known
-            && known.node != newcomer.node
+        if let Some(stored_agent) = &newcomer.known
+            && stored_agent.node != newcomer.node
         {
-            let who = |node: &Option<String>| {
+            let describe_role = |node: &Option<String>| {
                 node.as_ref().map_or("the cluster's agent".to_owned(), |n| format!("node \"{n}\""))
             };
             let dir = data_dir.display().to_string();
-            let asked = who(&newcomer.node);
-            return Err(Error::OtherNode { dir, known: who(&known.node), asked });
+            let requested_role = describe_role(&newcomer.node);
+            return Err(Error::OtherNode { dir, known: describe_role(&stored_agent.node), asked: requested_role });
         }
         Ok(newcomer)
     }
@@ -121,25 +121,26 @@ pub(super) fn persist_response(
 ) -> Result<Joined, Error> {
     // The response must be for the expected cluster, and from the pinned CA.
     newcomer.check_cluster(&answer.cluster)?;
-    let JoiningAgent { dir, known, cluster, node } = newcomer;
-    let unusable = |why: &str| Error::Answer { why: why.to_owned() };
-    if cluster.is_some_and(|asked| asked != answer.cluster) {
-        return Err(unusable("it is for another cluster, not the one asked for"));
+    let JoiningAgent { dir, known: stored_agent, cluster, node } = newcomer;
+    let unusable_answer = |why: &str| Error::Answer { why: why.to_owned() };
+    if cluster.is_some_and(|requested_cluster| requested_cluster != answer.cluster) {
+        return Err(unusable_answer("it is for another cluster, not the one asked for"));
     }
-    let roots = fluvial_certs::bundle::parse_roots(&answer.ca).map_err(|_| unusable("its roots cannot be read"))?;
+    let roots =
+        fluvial_certs::bundle::parse_roots(&answer.ca).map_err(|_| unusable_answer("its roots cannot be read"))?;
     if pin.is_some_and(|pin| pin.find_in(&roots).is_none()) {
-        return Err(unusable("the pinned authority is not among its roots"));
+        return Err(unusable_answer("the pinned authority is not among its roots"));
     }
 
     // Build the agent's record. A repeated join keeps the instance id.
-    let is_repeated = known.is_some();
-    let member = member.or_else(|| known.as_ref().and_then(|known| known.member.clone()));
-    let instance = known.map_or_else(|| uuid::Uuid::new_v4().to_string(), |known| known.instance);
+    let is_repeated_join = stored_agent.is_some();
+    let member = member.or_else(|| stored_agent.as_ref().and_then(|stored_agent| stored_agent.member.clone()));
+    let instance = stored_agent.map_or_else(|| uuid::Uuid::new_v4().to_string(), |stored_agent| stored_agent.instance);
     let JoinResponse { cluster, trust_domain, hubs, dataset, namespace, certificate, ca, .. } = answer;
-    let reads = if dataset.is_empty() { Ok(None) } else { serde_json::from_slice(&dataset).map(Some) };
-    let reads = reads.map_err(|_| unusable("its dataset cannot be read"))?;
+    let readable_dataset = if dataset.is_empty() { Ok(None) } else { serde_json::from_slice(&dataset).map(Some) };
+    let readable_dataset = readable_dataset.map_err(|_| unusable_answer("its dataset cannot be read"))?;
     let claims_of = Some(namespace).filter(|namespace| !namespace.is_empty());
-    let agent = AgentFile { cluster, trust_domain, hubs, instance, node, member, reads, claims_of };
+    let agent = AgentFile { cluster, trust_domain, hubs, instance, node, member, reads: readable_dataset, claims_of };
 
     // Store the certificate first and the record last.
     let former_roots = dir.bundle().ok().map(|bundle| bundle.roots().to_vec());
@@ -147,7 +148,7 @@ pub(super) fn persist_response(
     // A repeated join may be to another fleet, so leave a marker that makes the agent forget its position in the hubs'
     // history. Pods join at every start, without a pin, so they leave the marker only if all CAs are new.
     let has_only_new_roots = || former_roots.is_none_or(|former| !former.iter().any(|root| roots.contains(root)));
-    if is_repeated && (pin.is_some() || has_only_new_roots()) {
+    if is_repeated_join && (pin.is_some() || has_only_new_roots()) {
         dir.note_join().map_err(Error::Identity)?;
     }
     dir.set_agent(&agent).map_err(Error::Identity)?;

@@ -49,7 +49,7 @@ pub struct PodConfig {
 /// If the join is refused or cannot be attempted; see [`Error`].
 pub fn join_as_pod<'a>(config: &'a PodConfig) -> BoxFuture<'a, Result<(), Error>> {
     async move {
-        let mut reported = false;
+        let mut has_warned = false;
         loop {
             let error = match join(config).await {
                 Ok(_) => return Ok(()),
@@ -57,7 +57,8 @@ pub fn join_as_pod<'a>(config: &'a PodConfig) -> BoxFuture<'a, Result<(), Error>
                 Err(error) => return Err(error),
             };
             let has_joined = config.data_dir.join("agent.json").exists();
-            if !std::mem::replace(&mut reported, true) {
+            if !has_warned {
+                has_warned = true;
                 let error = &error as &dyn std::error::Error;
                 tracing::warn!(error, has_joined, "the cluster's agent has not admitted this pod yet");
             }
@@ -95,28 +96,30 @@ pub async fn join_again(config: &PodConfig) -> Result<JoinResponse, Error> {
 /// Sends a pod's join request to the cluster's agent. Returns the pod's opened data directory, that agent's address,
 /// and the response.
 async fn request_join(
-    PodConfig { given, data_dir, joins }: &PodConfig,
+    PodConfig { given: settings_dir, data_dir, joins }: &PodConfig,
 ) -> Result<(JoiningAgent, String, JoinResponse), Error> {
     let (node, claim) = match joins {
         Joins::Node(name) => (name.as_str(), ""),
         Joins::Reader { claim } => (POD, claim.as_str()),
         Joins::Claims => (POD, ""),
     };
-    let cluster = read(given, "cluster")?;
-    let trust_domain = read(given, "trust-domain")?;
+    let cluster = read(settings_dir, "cluster")?;
+    let trust_domain = read(settings_dir, "trust-domain")?;
     let newcomer = JoiningAgent::new(data_dir, Some(cluster.clone()), Some(node.to_owned()))?;
 
     // Connect to the cluster's agent, and verify it against the CA from the join settings.
-    let wrong = |why: &str| Error::Answer { why: why.to_owned() };
-    let roots = bundle::parse_roots(&read(given, "ca.pem")?).map_err(|_| wrong("its roots cannot be read"))?;
-    let trust_domain = TrustDomain::new(trust_domain).map_err(|_| wrong("its trust domain is invalid"))?;
-    let expected = Identity::Cluster { name: cluster.clone() };
-    let tls = newcomer_client_config(&roots, trust_domain, expected, ALPN_H2).map_err(Error::Tls)?;
-    let member = connect::address(&read(given, "member")?).map_err(Error::Connect)?;
-    let channel =
-        connect::connect_to(connect::Destination::OwnCluster, &member, tls.into()).await.map_err(Error::Connect)?;
+    let unusable_answer = |why: &str| Error::Answer { why: why.to_owned() };
+    let roots =
+        bundle::parse_roots(&read(settings_dir, "ca.pem")?).map_err(|_| unusable_answer("its roots cannot be read"))?;
+    let trust_domain = TrustDomain::new(trust_domain).map_err(|_| unusable_answer("its trust domain is invalid"))?;
+    let expected_identity = Identity::Cluster { name: cluster.clone() };
+    let tls = newcomer_client_config(&roots, trust_domain, expected_identity, ALPN_H2).map_err(Error::Tls)?;
+    let agent_address = connect::address(&read(settings_dir, "member")?).map_err(Error::Connect)?;
+    let channel = connect::connect_to(connect::Destination::OwnCluster, &agent_address, tls.into())
+        .await
+        .map_err(Error::Connect)?;
     let request = JoinRequest {
-        token: read(given, "token")?,
+        token: read(settings_dir, "token")?,
         csr: newcomer.csr()?,
         cluster,
         node: node.to_owned(),
@@ -126,5 +129,5 @@ async fn request_join(
     };
     // No retry delays are passed, because the callers decide whether to retry.
     let answer = fluvial_proto::join::request(channel, request, &[]).await?;
-    Ok((newcomer, member, answer))
+    Ok((newcomer, agent_address, answer))
 }

@@ -57,7 +57,7 @@ pub fn register(
     async move {
         let deadline = registration.timeout.map(|timeout| Instant::now() + timeout);
         let mut backoff = Backoff::new(PAUSES.0, PAUSES.1);
-        let mut reason = String::new();
+        let mut last_reason = String::new();
         loop {
             let error = match ask(&config, &registration).await {
                 Ok(joined) => return Ok(joined),
@@ -68,7 +68,7 @@ pub fn register(
                 // With a deadline, a user is probably watching the command. So fail immediately if the first request
                 // cannot reach the hub, since the address may be wrong.
                 Error::Connect(connect::Error::Connect { .. }) | Error::NoAnswer(_) => {
-                    let is_first_request = reason.is_empty();
+                    let is_first_request = last_reason.is_empty();
                     deadline.is_none() || !is_first_request
                 }
                 _ => false,
@@ -77,12 +77,12 @@ pub fn register(
                 return Err(error);
             }
             let new_reason = fluvial_model::causes::chain(&error);
-            if new_reason != reason {
+            if new_reason != last_reason {
                 on_wait(&new_reason);
-                reason = new_reason;
+                last_reason = new_reason;
             }
-            let next = Instant::now() + backoff.next_delay();
-            tokio::time::sleep_until(deadline.map_or(next, |deadline| next.min(deadline))).await;
+            let next_attempt = Instant::now() + backoff.next_delay();
+            tokio::time::sleep_until(deadline.map_or(next_attempt, |deadline| next_attempt.min(deadline))).await;
         }
     }
     .boxed()

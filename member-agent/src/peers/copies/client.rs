@@ -75,15 +75,15 @@ impl Cluster for CopyClient {
         let identity = Identity::Node { cluster: self.nodes.cluster().to_owned(), name: node.to_owned() };
         let channel = self.dialler.channel(&report.address, &identity).map_err(|error| chain(&error))?;
         let address = report.address;
-        let why = move |status: Status| format!("the call to {address} failed: {}", status.message());
+        let describe_failure = move |status: Status| format!("the call to {address} failed: {}", status.message());
 
         // Send the copy's description with its secrets first, and then the orders.
         let start = Start { sources: self.sources.clone(), target: self.target.clone(), settings };
         let secrets = self.secrets.0.clone().into_iter().collect();
-        let start = v1::CopyMessage { secrets, ..wire::encode(&start).map_err(&why)? };
+        let start_message = v1::CopyMessage { secrets, ..wire::encode(&start).map_err(&describe_failure)? };
         let orders = tokio_stream::StreamExt::map_while(ReceiverStream::new(orders), |order| wire::encode(&order).ok());
-        let request = RequestStream::new(stream::iter([start]).chain(orders));
-        let replies = CopyServiceClient::new(channel).take_part(request).await.map_err(&why)?.into_inner();
+        let request = RequestStream::new(stream::iter([start_message]).chain(orders));
+        let replies = CopyServiceClient::new(channel).take_part(request).await.map_err(&describe_failure)?.into_inner();
         let nodes = self.nodes.clone();
         let node = node.to_owned();
         let decode = move |reply: Result<v1::CopyMessage, Status>| {
@@ -92,7 +92,7 @@ impl Cluster for CopyClient {
             if !nodes.is_connected(&node) {
                 return Err(NO_SESSION.to_owned());
             }
-            reply.and_then(|reply| wire::decode(&reply)).map_err(&why)
+            reply.and_then(|reply| wire::decode(&reply)).map_err(&describe_failure)
         };
         Ok(replies.map(decode).boxed())
     }

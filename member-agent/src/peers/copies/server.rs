@@ -60,26 +60,26 @@ impl CopyService for CopyServer {
         request: Request<Streaming<v1::CopyMessage>>,
     ) -> Result<Response<Self::TakePartStream>, Status> {
         let mut messages = request.into_inner();
-        let Ok(Ok(Some(first))) = timeout(START_LIMIT, messages.message()).await else {
+        let Ok(Ok(Some(first_message))) = timeout(START_LIMIT, messages.message()).await else {
             return Err(Status::invalid_argument("the first message must describe the copy"));
         };
-        let start = wire::decode(&first)?;
+        let start = wire::decode(&first_message)?;
         let Ok(Ok(permit)) = timeout(START_LIMIT, self.copies.clone().acquire_owned()).await else {
             return Err(Status::resource_exhausted(format!("the node works on {COPIES} other copies")));
         };
-        let (replies, receiver) = mpsc::channel(MESSAGE_QUEUE);
-        match self.open(start, &Secrets(first.secrets.into_iter().collect())) {
+        let (reply_sender, reply_receiver) = mpsc::channel(MESSAGE_QUEUE);
+        match self.open(start, &Secrets(first_message.secrets.into_iter().collect())) {
             Ok(job) => {
                 let orders = tokio_stream::StreamExt::map_while(messages, |order| wire::decode(&order.ok()?).ok());
-                let work = work(job, orders.boxed(), replies);
+                let work = work(job, orders.boxed(), reply_sender);
                 // The work runs in a task of its own, so that it can finish its writes after the call has ended.
                 fluvial_runtime::spawn(async move {
                     work.await;
                     drop(permit);
                 });
             }
-            Err(why) => _ = replies.try_send(Reply::Unable(why)),
+            Err(why) => _ = reply_sender.try_send(Reply::Unable(why)),
         }
-        Ok(Response::new(ReceiverStream::new(receiver).map(|reply| wire::encode(&reply)).boxed()))
+        Ok(Response::new(ReceiverStream::new(reply_receiver).map(|reply| wire::encode(&reply)).boxed()))
     }
 }

@@ -176,17 +176,19 @@ impl AgentService for Nodes {
     /// Returns the requested manifest blocks to a node or pod. Blocks that this agent lacks are fetched from the hub.
     async fn get_block(&self, request: Request<v1::BlockRequest>) -> Result<Response<v1::Block>, Status> {
         caller(&self.shared.cluster, &request)?;
-        let v1::BlockRequest { hash: name, more } = request.into_inner();
-        let parse = |name: &Bytes| {
+        let v1::BlockRequest { hash: name, more: more_names } = request.into_inner();
+        let parse_hash = |name: &Bytes| {
             name[..]
                 .try_into()
                 .map(BlockHash::from_bytes)
                 .map_err(|_| Status::invalid_argument("a block's name must be 32 bytes"))
         };
-        let more = more.iter().map(parse).collect::<Result<_, _>>()?;
-        let found = blocks::fetch_with(&self.shared.link, &self.shared.blocks, parse(&name)?, more).await;
-        let (data, more) = found.map_err(|error| Status::unavailable(fluvial_model::causes::chain(&error)))?;
-        Ok(Response::new(v1::Block { hash: name, data, more, ..v1::Block::default() }))
+        let more_hashes = more_names.iter().map(parse_hash).collect::<Result<_, _>>()?;
+        let fetch_result =
+            blocks::fetch_with(&self.shared.link, &self.shared.blocks, parse_hash(&name)?, more_hashes).await;
+        let (data, more_blocks) =
+            fetch_result.map_err(|error| Status::unavailable(fluvial_model::causes::chain(&error)))?;
+        Ok(Response::new(v1::Block { hash: name, data, more: more_blocks, ..v1::Block::default() }))
     }
 }
 
@@ -233,8 +235,8 @@ impl Session {
     /// Greets a node or pod, sends it all its assignments, and then keeps it up to date until the session ends.
     async fn serve(&mut self, mut inbound: Streaming<v1::AgentMessage>) -> Result<(), Status> {
         // Receive the hello, and register the caller.
-        let first = tokio::time::timeout(HELLO, inbound.message()).await;
-        let Ok(Ok(Some(v1::AgentMessage { message: Some(Inbound::Hello(hello)) }))) = first else {
+        let first_message = tokio::time::timeout(HELLO, inbound.message()).await;
+        let Ok(Ok(Some(v1::AgentMessage { message: Some(Inbound::Hello(hello)) }))) = first_message else {
             return Err(Status::invalid_argument("the first message must be a hello"));
         };
         let report = read_report(&hello.agent_report)?;
@@ -248,12 +250,12 @@ impl Session {
         self.enter(report)?;
 
         // Subscribe before anything is sent, so that no change is missed while the first messages go out.
-        let mut changes = shared.ledger.changes();
-        let mut sharing = shared.sharing.subscribe();
-        let mut unmet = shared.workers.as_ref().map(|workers| workers.subscribe_unmet());
-        let mut denied = shared.denied.changed();
+        let mut ledger_changes = shared.ledger.changes();
+        let mut node_list = shared.sharing.subscribe();
+        let mut unmet_rules = shared.workers.as_ref().map(|workers| workers.subscribe_unmet());
+        let mut denials = shared.denied.changed();
         // This makes the loop below send the current denials immediately.
-        denied.mark_changed();
+        denials.mark_changed();
         let mut machine_questions = shared.machine_questions.subscribe();
         let position = shared.ledger.position();
         // Pass on the hub's epoch, because nodes compare the generations of assignments only within one epoch.
@@ -266,41 +268,41 @@ impl Session {
         .await?;
         tracing::info!(node = self.node, "session established with a node");
         // Send the peer list before any cache assignment.
-        self.send_node_list(&mut sharing).await?;
+        self.send_node_list(&mut node_list).await?;
         let mut node_list_sent_at = Instant::now();
         self.assign(Scope::All).await?;
         // The node drops every assignment that a full sync has not mentioned, so name those that could not be sent.
-        let kept = self.withheld();
-        self.publish(Outbound::Synced(v1::Synced { revision: position.cursor, kept })).await?;
+        let withheld_ids = self.withheld();
+        self.publish(Outbound::Synced(v1::Synced { revision: position.cursor, kept: withheld_ids })).await?;
 
         // From now on, send each change as it happens, and handle the caller's messages.
-        let mut secrets = tokio::time::interval_at(Instant::now() + SECRETS_INTERVAL, SECRETS_INTERVAL);
-        let silence = tokio::time::sleep(UNREACHABLE_AFTER);
-        tokio::pin!(silence);
+        let mut secrets_poll = tokio::time::interval_at(Instant::now() + SECRETS_INTERVAL, SECRETS_INTERVAL);
+        let silence_timeout = tokio::time::sleep(UNREACHABLE_AFTER);
+        tokio::pin!(silence_timeout);
         loop {
             tokio::select! {
                 () = shared.ending.cancelled() => return Err(Status::unavailable("the cluster's agent is shutting down")),
                 received = inbound.message() => {
                     let Ok(Some(received)) = received else { return Ok(()) };
-                    silence.as_mut().reset(Instant::now() + UNREACHABLE_AFTER);
+                    silence_timeout.as_mut().reset(Instant::now() + UNREACHABLE_AFTER);
                     if let Some(received) = received.message {
                         self.receive(received).await?;
                     }
                 }
-                () = &mut silence => return Err(Status::deadline_exceeded("the node stopped responding")),
-                Ok(()) = changes.changed() => {
+                () = &mut silence_timeout => return Err(Status::deadline_exceeded("the node stopped responding")),
+                Ok(()) = ledger_changes.changed() => {
                     self.assign(Scope::Changes).await?;
                 }
                 // The cluster's Secrets change without any change to the ledger, so they are polled.
-                _ = secrets.tick(), if shared.kubernetes.is_some() => {
+                _ = secrets_poll.tick(), if shared.kubernetes.is_some() => {
                     self.assign(Scope::All).await?;
                 }
-                Ok(()) = node_list_due(&mut sharing, node_list_sent_at) => {
-                    self.send_node_list(&mut sharing).await?;
+                Ok(()) = node_list_due(&mut node_list, node_list_sent_at) => {
+                    self.send_node_list(&mut node_list).await?;
                     node_list_sent_at = Instant::now();
                     self.assign(Scope::ChangesAndScans).await?;
                 }
-                Some(Ok(())) = async { Some(unmet.as_mut()?.changed().await) } => {
+                Some(Ok(())) = async { Some(unmet_rules.as_mut()?.changed().await) } => {
                     self.assign(Scope::ChangesAndScans).await?;
                 }
                 Ok(asker) = machine_questions.recv(), if self.is_node() => {
@@ -309,7 +311,7 @@ impl Session {
                     let question = Some(v1::ask::Question::DescribeMachine(v1::DescribeMachine {}));
                     self.publish(Outbound::Ask(v1::Ask { id: 0, question })).await?;
                 }
-                Ok(()) = denied.changed() => {
+                Ok(()) = denials.changed() => {
                     self.publish(Outbound::Denied(shared.denied.to_wire())).await?;
                 }
             }
@@ -347,8 +349,10 @@ impl Session {
                     keeps_links,
                     ..Node::default()
                 };
-                let bytes = |node: &Node| node.address.len() + node.claims.iter().map(String::len).sum::<usize>();
-                if table.exporters.values().chain([&exporter]).map(bytes).sum::<usize>() > MAX_EXPORT_LIST_BYTES {
+                let bytes_in_list =
+                    |node: &Node| node.address.len() + node.claims.iter().map(String::len).sum::<usize>();
+                let list_bytes: usize = table.exporters.values().chain([&exporter]).map(bytes_in_list).sum();
+                if list_bytes > MAX_EXPORT_LIST_BYTES {
                     let message = "the cluster's pods export more claims than fit in the node list";
                     return Err(Status::resource_exhausted(message));
                 }
@@ -440,28 +444,28 @@ impl Session {
     /// have.
     async fn assign(&mut self, scope: Scope) -> Result<(), Status> {
         let ledger = self.nodes.shared.ledger.clone();
-        let mut changed = ledger.changed_since(if scope == Scope::All { 0 } else { self.seen });
-        self.seen = changed.sequence;
+        let mut changes = ledger.changed_since(if scope == Scope::All { 0 } else { self.seen });
+        self.seen = changes.sequence;
         if scope == Scope::ChangesAndScans {
-            changed.entries.extend(ledger.with_prefix("scan/"));
+            changes.entries.extend(ledger.with_prefix("scan/"));
         }
 
         // Sort the assignments into those to withdraw and those to send.
-        let is_forgotten = |id: &&String| changed.forgotten && ledger.entry(id).is_none();
-        let mut gone: Vec<String> = self.sent.keys().filter(is_forgotten).cloned().collect();
-        let mut wanted = Vec::new();
-        for entry in changed.entries {
+        let is_forgotten = |id: &&String| changes.forgotten && ledger.entry(id).is_none();
+        let mut ids_to_withdraw: Vec<String> = self.sent.keys().filter(is_forgotten).cloned().collect();
+        let mut assignments_to_send = Vec::new();
+        for entry in changes.entries {
             match self.part(&entry.assignment) {
-                Some(part) => wanted.push(part),
-                None => gone.push(entry.assignment.id.clone()),
+                Some(part) => assignments_to_send.push(part),
+                None => ids_to_withdraw.push(entry.assignment.id.clone()),
             }
         }
-        for id in gone {
+        for id in ids_to_withdraw {
             if let Some((generation, _)) = self.sent.remove(&id) {
                 self.publish(Outbound::Withdraw(v1::Withdraw { id, generation })).await?;
             }
         }
-        for Assignment { id, generation, work, mut secrets, .. } in wanted {
+        for Assignment { id, generation, work, mut secrets, .. } in assignments_to_send {
             // Record the id even if nothing is sent below. The node may have the assignment from an earlier session,
             // and must then keep it until it is withdrawn.
             self.sent.entry(id.clone()).or_insert((generation, None));
@@ -469,9 +473,9 @@ impl Session {
             if secrets.are_lost() {
                 continue;
             }
-            let needed = features::needed(&work);
+            let needed_features = features::needed(&work);
             // A node that lacks a feature does not get the work. Merging the reports again tells the hub why.
-            if features::too_old(&self.node, &self.features, &needed).is_some() {
+            if features::too_old(&self.node, &self.features, &needed_features).is_some() {
                 self.sent.insert(id.clone(), (generation, None));
                 self.nodes.remerge_reports(vec![id]).await.map_err(|error| refused(&error))?;
                 continue;
@@ -491,8 +495,8 @@ impl Session {
                 continue;
             }
             // Send the assignment, unless this generation with these secrets was sent already.
-            let sending = (generation, Some(secrets.clone()));
-            if self.sent.get(&id) == Some(&sending) {
+            let generation_and_secrets = (generation, Some(secrets.clone()));
+            if self.sent.get(&id) == Some(&generation_and_secrets) {
                 continue;
             }
             let work = work.to_json().map(String::into_bytes).map_err(|error| Status::internal(error.to_string()))?;
@@ -501,7 +505,7 @@ impl Session {
                 generation,
                 work: work.into(),
                 secrets: secrets.0.into_iter().collect(),
-                features: needed,
+                features: needed_features,
             };
             if !assign.fits_in_a_message() {
                 tracing::warn!(
@@ -511,7 +515,7 @@ impl Session {
                 );
                 continue;
             }
-            self.sent.insert(id, sending);
+            self.sent.insert(id, generation_and_secrets);
             self.publish(Outbound::Assign(assign)).await?;
         }
         Ok(())
@@ -593,7 +597,7 @@ fn reader_assignment(assignment: &Assignment, uid: &str) -> Option<Assignment> {
                 on_demand: true,
                 ..version.clone()
             };
-            let own = CacheWork {
+            let reader_work = CacheWork {
                 versions: cache.versions.iter().map(without_sources).collect(),
                 sources: Vec::new(),
                 fallbacks: Vec::new(),
@@ -610,7 +614,7 @@ fn reader_assignment(assignment: &Assignment, uid: &str) -> Option<Assignment> {
                 ..cache.clone()
             };
             Some(node_assignment(&Assignment {
-                work: Work::Cache(own),
+                work: Work::Cache(reader_work),
                 secrets: Secrets::default(),
                 ..assignment.clone()
             }))

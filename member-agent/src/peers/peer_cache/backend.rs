@@ -135,27 +135,28 @@ impl Source for NodesBackend {
         // Nodes serve only whole parts.
         let aligned_start = offset / PART_BYTES * PART_BYTES;
         let aligned_end = end.next_multiple_of(PART_BYTES).min(file.size);
-        let mut at = aligned_start;
+        let mut position = aligned_start;
         let mut data = BytesMut::new();
-        while at < aligned_end {
+        while position < aligned_end {
             let range = SharedRange {
                 uid: self.uid.clone(),
                 root: self.root,
                 path: path.clone(),
                 digest: file.digest,
                 tag: None,
-                offset: at,
-                length: (aligned_end.min(range_end(at)) - at).min(RANGE_BYTES),
+                offset: position,
+                length: (aligned_end.min(range_end(position)) - position).min(RANGE_BYTES),
             };
             data.extend_from_slice(&self.ask(&range).await?);
-            at += range.length;
+            position += range.length;
         }
 
         // Cut the requested bytes out of the parts.
-        let index_of =
-            |at: u64| usize::try_from(at.saturating_sub(aligned_start)).unwrap_or(usize::MAX).min(data.len());
-        let from = index_of(offset);
-        let to = index_of(end);
-        Ok(data.freeze().slice(from..to.max(from)))
+        let index_of = |position: u64| {
+            usize::try_from(position.saturating_sub(aligned_start)).unwrap_or(usize::MAX).min(data.len())
+        };
+        let start_index = index_of(offset);
+        let end_index = index_of(end);
+        Ok(data.freeze().slice(start_index..end_index.max(start_index)))
     }
 }

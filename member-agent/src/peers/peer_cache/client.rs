@@ -155,13 +155,13 @@ impl Sharing {
     pub(crate) fn machine(&self, rules: &[String]) -> Option<(String, Channel)> {
         let now = Instant::now();
         let machine = {
-            let known = self.known();
+            let connections = self.known();
             let is_eligible = |node: &Node| {
-                known.left_out.get(&node.name).is_none_or(|until| *until <= now)
+                connections.left_out.get(&node.name).is_none_or(|until| *until <= now)
                     && !rules.iter().any(|rule| node.unmet.contains(rule))
             };
-            let untainted = self.workers.other(|node| is_eligible(node) && !node.unmet.contains(UNTAINTED));
-            untainted.or_else(|| self.workers.other(is_eligible))?
+            let untainted_node = self.workers.other(|node| is_eligible(node) && !node.unmet.contains(UNTAINTED));
+            untainted_node.or_else(|| self.workers.other(is_eligible))?
         };
         let channel = self.channel(&machine)?;
         Some((machine.name, channel))
@@ -186,7 +186,7 @@ impl Sharing {
     /// Requests a range from the node behind `channel`, and collects its chunks. Each wait has a timeout, which is
     /// longer before the first chunk.
     pub(super) async fn ask(channel: Channel, range: &SharedRange) -> Result<Bytes, Status> {
-        let late = |within: Duration| Status::deadline_exceeded(format!("no answer within {within:?}"));
+        let timed_out = |timeout: Duration| Status::deadline_exceeded(format!("no answer within {timeout:?}"));
         let request = v1::ReadSharedRequest {
             uid: range.uid.clone(),
             root: range.root.to_string(),
@@ -197,16 +197,18 @@ impl Sharing {
         };
         let mut client = ShareServiceClient::new(channel);
         let call = tokio::time::timeout(FIRST_CHUNK_TIMEOUT, client.read_shared(request));
-        let mut chunks = call.await.map_err(|_| late(FIRST_CHUNK_TIMEOUT))??.into_inner();
+        let mut chunks = call.await.map_err(|_| timed_out(FIRST_CHUNK_TIMEOUT))??.into_inner();
         let length = usize::try_from(range.length).unwrap_or(usize::MAX);
         let mut data = BytesMut::with_capacity(length);
-        let mut within = FIRST_CHUNK_TIMEOUT;
-        while let Some(chunk) = tokio::time::timeout(within, chunks.message()).await.map_err(|_| late(within))?? {
+        let mut timeout = FIRST_CHUNK_TIMEOUT;
+        while let Some(chunk) =
+            tokio::time::timeout(timeout, chunks.message()).await.map_err(|_| timed_out(timeout))??
+        {
             if data.len() + chunk.data.len() > length {
                 return Err(Status::data_loss("received more bytes than were asked for"));
             }
             data.extend_from_slice(&chunk.data);
-            within = NEXT_CHUNK_TIMEOUT;
+            timeout = NEXT_CHUNK_TIMEOUT;
         }
         Ok(data.freeze())
     }

@@ -208,20 +208,21 @@ impl RelayBackend {
     ) -> Result<Option<Bytes>, TransferError> {
         let Some(batches) = self.batches(path).await? else { return Ok(None) };
         let end = offset.saturating_add(length);
-        let ranges = (offset..end).step_by(CHUNK as usize).map(|at| range_to_wire(path, tag, at, CHUNK.min(end - at)));
+        let ranges =
+            (offset..end).step_by(CHUNK as usize).map(|start| range_to_wire(path, tag, start, CHUNK.min(end - start)));
         let mut answers = futures::stream::iter(ranges).map(|range| batches.read(range)).buffered(RANGES_AT_ONCE);
         let mut data = Vec::new();
         while let Some(answer) = answers.next().await {
-            let Some((result, piece)) = if_implemented(answer.map_err(|status| self.failed("read", path, &status)))?
+            let Some((result, chunk)) = if_implemented(answer.map_err(|status| self.failed("read", path, &status)))?
             else {
                 return Ok(None);
             };
             // A read of one chunk needs no copying.
             if length <= CHUNK {
-                return Ok(Some(piece));
+                return Ok(Some(chunk));
             }
             data.reserve_exact(length as usize - data.len());
-            data.extend_from_slice(&piece);
+            data.extend_from_slice(&chunk);
             // A short chunk means that the file has ended.
             if result.length < CHUNK {
                 break;
@@ -271,16 +272,16 @@ impl RelayBackend {
         self.connections.charge(with_framing(request.length)).await;
         let mut client = self.connections.client();
         let mut answers = self.call(OP, path, client.read(request)).await?;
-        let mut found = None;
+        let mut metadata = None;
         let mut data = BytesMut::new();
         while let Some(chunk) = self.next(OP, path, &mut answers, ANSWER).await? {
             if let Some(entry) = chunk.found {
                 let entry = from_wire(entry).ok_or_else(|| self.invalid_entry(OP, path))?;
-                found = Some((entry, self.attributes_of(chunk.attributes)));
+                metadata = Some((entry, self.attributes_of(chunk.attributes)));
             }
             // If the first chunk has all the data, return it without copying.
             if data.is_empty() && chunk.data.len() == length {
-                return Ok((found, chunk.data));
+                return Ok((metadata, chunk.data));
             }
             if data.len() + chunk.data.len() > length {
                 return Err(self.invalid_entry(OP, path));
@@ -290,7 +291,7 @@ impl RelayBackend {
             }
             data.extend_from_slice(&chunk.data);
         }
-        Ok((found, data.freeze()))
+        Ok((metadata, data.freeze()))
     }
 }
 
@@ -337,9 +338,9 @@ impl Relay for RelayBackend {
 
     /// Has the other agent split a range into chunks and hash them, so that the data need not be sent. `None` if that
     /// agent is too old for this.
-    async fn chunks(&self, asked: &ChunkRequest) -> Result<Option<Chunks>, TransferError> {
+    async fn chunks(&self, chunk_request: &ChunkRequest) -> Result<Option<Chunks>, TransferError> {
         const OP: &str = "hash";
-        let ChunkRequest { path, tag, range, average_size, part_size } = asked;
+        let ChunkRequest { path, tag, range, average_size, part_size } = chunk_request;
         let request = v1::RelayCutRequest {
             operation: self.operation.clone(),
             source: self.source,
@@ -351,12 +352,12 @@ impl Relay for RelayBackend {
         let Some(mut answers) = if_implemented(self.call(OP, path, client.cut(request)).await)? else {
             return Ok(None);
         };
-        let mut all = Chunks::default();
-        while let Some(cuts) = self.next(OP, path, &mut answers, NEXT_PAGE).await? {
-            self.connections.charge(size_on_wire(&cuts)).await;
-            all.append(chunks_from_wire(cuts).ok_or_else(|| self.invalid_entry(OP, path))?, asked);
+        let mut all_chunks = Chunks::default();
+        while let Some(page) = self.next(OP, path, &mut answers, NEXT_PAGE).await? {
+            self.connections.charge(size_on_wire(&page)).await;
+            all_chunks.append(chunks_from_wire(page).ok_or_else(|| self.invalid_entry(OP, path))?, chunk_request);
         }
-        Ok(Some(all))
+        Ok(Some(all_chunks))
     }
 }
 
@@ -378,7 +379,7 @@ impl Source for RelayBackend {
         self.stat(&RelativePath::root()).await.map(drop)
     }
 
-    async fn list(&self, detail: Detail, found: mpsc::Sender<Found>) -> Result<(), TransferError> {
+    async fn list(&self, detail: Detail, entry_sender: mpsc::Sender<Found>) -> Result<(), TransferError> {
         const OP: &str = "list";
         self.connections.open_all();
         let root = RelativePath::root();
@@ -405,7 +406,7 @@ impl Source for RelayBackend {
                 {
                     self.listed_modes.locked().insert(entry.path.clone(), mode);
                 }
-                if found.send(entry).await.is_err() {
+                if entry_sender.send(entry).await.is_err() {
                     return Ok(());
                 }
             }

@@ -54,34 +54,38 @@ impl Batches {
     }
 }
 
-/// Gathers reads into batches, and sends each batch when a connection has room. Runs until the queue closes. `empty` is
-/// the request to which a batch's ranges are added.
-async fn dispatch(connections: Arc<Connections>, empty: v1::RelayBatchRequest, mut reads: mpsc::Receiver<Read>) {
+/// Gathers reads into batches, and sends each batch when a connection has room. Runs until the queue closes.
+/// `empty_request` is the request to which a batch's ranges are added.
+async fn dispatch(
+    connections: Arc<Connections>,
+    empty_request: v1::RelayBatchRequest,
+    mut reads: mpsc::Receiver<Read>,
+) {
     let mut calls = JoinSet::new();
     // A read that did not fit into the previous batch, and so begins the next one.
-    let mut left_over = None;
-    while let Some(first) = if left_over.is_some() { left_over.take() } else { reads.recv().await } {
+    let mut left_over_read = None;
+    while let Some(first_read) = if left_over_read.is_some() { left_over_read.take() } else { reads.recv().await } {
         let Some(slot) = connections.slot().await else { return };
         while calls.try_join_next().is_some() {}
 
         // Gather more reads until the batch is full, waiting one millisecond for each batch in flight.
         let deadline = Instant::now() + Duration::from_millis(calls.len() as u64).min(MAX_GATHERING);
-        let mut bytes = first.0.length;
-        let mut batch = vec![first];
-        while bytes < CHUNK
+        let mut batch_bytes = first_read.0.length;
+        let mut batch = vec![first_read];
+        while batch_bytes < CHUNK
             && batch.len() < BATCH_RANGES
             && let Ok(Some(read)) = timeout_at(deadline, reads.recv()).await
         {
-            bytes += read.0.length;
-            if bytes > CHUNK { left_over = Some(read) } else { batch.push(read) }
+            batch_bytes += read.0.length;
+            if batch_bytes > CHUNK { left_over_read = Some(read) } else { batch.push(read) }
         }
 
         // Drop the reads whose callers have gone, and charge the estimated size to the rate limit before sending.
         batch.retain(|(_, caller)| !caller.is_closed());
         if !batch.is_empty() {
-            let charged = with_framing(batch.iter().map(|(range, _)| range.length + RESULT_BYTES).sum());
-            connections.charge(charged).await;
-            calls.spawn(send(connections.clone(), slot, empty.clone(), batch, charged));
+            let charged_bytes = with_framing(batch.iter().map(|(range, _)| range.length + RESULT_BYTES).sum());
+            connections.charge(charged_bytes).await;
+            calls.spawn(send(connections.clone(), slot, empty_request.clone(), batch, charged_bytes));
         }
     }
 }
@@ -113,15 +117,15 @@ async fn receive(
     let mut response = connections.wait(SILENCE, client.read_batch(request)).await?.into_inner();
     let mut results = None;
     let mut contents = Vec::with_capacity(max_bytes);
-    let mut arrived = 0;
+    let mut wire_bytes = 0;
     while let Some(mut frame) = connections.wait(SILENCE, response.message()).await? {
-        arrived += size_on_wire(&frame);
+        wire_bytes += size_on_wire(&frame);
         // The first frame has the results of all ranges. The frames' data together is the ranges' contents, in order.
         results.get_or_insert(std::mem::take(&mut frame.results));
         let data = frames::decode(frame).filter(|data| contents.len() + data.len() <= max_bytes);
         contents.extend_from_slice(&data.ok_or_else(malformed)?);
     }
-    Ok((divide(&requested_lengths, results.unwrap_or_default(), contents.into())?, arrived))
+    Ok((divide(&requested_lengths, results.unwrap_or_default(), contents.into())?, wire_bytes))
 }
 
 /// Splits the data of a batch into one answer for each range. `asked` has the requested lengths. Fails if the results

@@ -48,12 +48,12 @@ impl ReverseConnections {
             direct_line: self.direct_line(&relay.cluster),
             hub_line: Line::new(),
         });
-        let channel = |rank| {
+        let channel_of_rank = |rank| {
             let connector = connector.clone();
             Connector::new(move || connector.clone().connect(rank)).connect_lazily(&endpoint)
         };
-        let further = (1..CONNECTIONS).map(|_| channel(Rank::Further)).collect();
-        Ok(Arc::new(Connections::new(operation, channel(Rank::First), further)))
+        let further_channels = (1..CONNECTIONS).map(|_| channel_of_rank(Rank::Further)).collect();
+        Ok(Arc::new(Connections::new(operation, channel_of_rank(Rank::First), further_channels)))
     }
 }
 
@@ -87,22 +87,23 @@ impl PeerConnector {
         }
 
         // Try a direct connection, but only briefly if the last one failed or went silent and a hub can take over.
-        let cut = || self.direct_line.is_cut().then(|| format!("the direct connections to {cluster} went silent"));
-        let direct = match self.awaited.direct_failure(cluster).or_else(cut) {
-            Some(earlier) if self.relay.through_hub => {
-                let retried = tokio::time::timeout(RETRY_TIMEOUT, self.directly(rank)).await;
-                retried.unwrap_or_else(|_| Err(io::Error::other(earlier)))
+        let silence_failure =
+            || self.direct_line.is_cut().then(|| format!("the direct connections to {cluster} went silent"));
+        let direct_result = match self.awaited.direct_failure(cluster).or_else(silence_failure) {
+            Some(earlier_failure) if self.relay.through_hub => {
+                let retry_result = tokio::time::timeout(RETRY_TIMEOUT, self.directly(rank)).await;
+                retry_result.unwrap_or_else(|_| Err(io::Error::other(earlier_failure)))
             }
             _ => self.directly(rank).await,
         };
-        match direct {
+        match direct_result {
             Ok(connection) => {
                 self.awaited.set_direct_failure(cluster, None);
                 Ok(Box::new(self.direct_line.watch(connection)))
             }
             Err(failure) if self.relay.through_hub => {
-                let spliced = self.through_hub().await;
-                let connection = spliced.map_err(|error| io::Error::other(format!("{failure}; {error}")))?;
+                let hub_result = self.through_hub().await;
+                let connection = hub_result.map_err(|error| io::Error::other(format!("{failure}; {error}")))?;
                 // The other agent answers through the hub, so it is running. Record that the direct route is at fault.
                 self.awaited.set_direct_failure(cluster, Some(failure.to_string()));
                 Ok(connection)

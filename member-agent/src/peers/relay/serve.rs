@@ -193,21 +193,21 @@ impl Relays {
         }
         let peer = request.extensions().get::<Peer>().and_then(|peer| peer.verified.as_ref());
         let caller = peer.map(|verified| &verified.identity);
-        let serving = self.operations().get(operation).cloned();
+        let served_operation = self.operations().get(operation).cloned();
         // Unauthorized callers get the same error, so they cannot tell whether the operation exists.
         let not_served = || Status::unavailable(format!("operation {operation} is not served to this caller (yet)"));
-        let serving = serving.ok_or_else(not_served)?;
+        let served_operation = served_operation.ok_or_else(not_served)?;
         // A node passes only if its own cluster is the peer. The listener has already refused other clusters' nodes.
         let is_peer = matches!(
             caller,
-            Some(Identity::Cluster { name } | Identity::Node { cluster: name, .. }) if *name == serving.peer
+            Some(Identity::Cluster { name } | Identity::Node { cluster: name, .. }) if *name == served_operation.peer
         );
         if !is_peer {
             return Err(not_served());
         }
-        let backend = usize::try_from(source).ok().and_then(|at| serving.sources.get(at)).cloned();
+        let backend = usize::try_from(source).ok().and_then(|index| served_operation.sources.get(index)).cloned();
         let backend = backend.ok_or_else(|| Status::invalid_argument(format!("there is no source {source}")))?;
-        Ok(Source { backend, over: serving.over.clone(), buffers: serving.buffers.clone() })
+        Ok(Source { backend, over: served_operation.over.clone(), buffers: served_operation.buffers.clone() })
     }
 }
 
@@ -226,21 +226,22 @@ impl Reading {
     /// Reads the next chunk of the response; `None` at the end. The first chunk also carries the file's metadata, if
     /// that was requested.
     async fn next(mut self) -> Result<Option<(v1::RelayChunk, Self)>, Status> {
-        let found = self.found.take();
+        let file_entry = self.found.take();
         let attributes = self.attributes.take();
         if self.left == 0 {
-            return Ok(found.map(|found| (v1::RelayChunk { data: Bytes::new(), found: Some(found), attributes }, self)));
+            return Ok(file_entry
+                .map(|file_entry| (v1::RelayChunk { data: Bytes::new(), found: Some(file_entry), attributes }, self)));
         }
-        let wanted = self.left.min(CHUNK);
-        let data = self.source.read(&self.path, self.tag.as_ref(), self.at, wanted).await?;
-        let read = data.len() as u64;
-        self.at += read;
+        let wanted_bytes = self.left.min(CHUNK);
+        let data = self.source.read(&self.path, self.tag.as_ref(), self.at, wanted_bytes).await?;
+        let read_bytes = data.len() as u64;
+        self.at += read_bytes;
         // A short read means that the file has ended.
-        self.left = if read < wanted { 0 } else { self.left - read };
-        if data.is_empty() && found.is_none() {
+        self.left = if read_bytes < wanted_bytes { 0 } else { self.left - read_bytes };
+        if data.is_empty() && file_entry.is_none() {
             return Ok(None);
         }
-        Ok(Some((v1::RelayChunk { data, found, attributes }, self)))
+        Ok(Some((v1::RelayChunk { data, found: file_entry, attributes }, self)))
     }
 
     /// Reads and hashes the next chunk. Returns an empty progress message and the state for the next call, or after the
@@ -287,9 +288,9 @@ impl RelayService for Relays {
             // The state is `None` after the last page.
             let Some((source, mut receiver, listing)) = state else { return Ok(None) };
             let mut page = Vec::with_capacity(PAGE);
-            let received = source.during(async { Ok(receiver.recv_many(&mut page, PAGE).await) }).await?;
+            let received_count = source.during(async { Ok(receiver.recv_many(&mut page, PAGE).await) }).await?;
             let pages = futures::stream::iter(source.pages(page, with_skipped)?.into_iter().map(Ok::<_, Status>));
-            if received > 0 {
+            if received_count > 0 {
                 return Ok(Some((pages, Some((source, receiver, listing)))));
             }
             // The channel is closed, so the listing has ended. Send the last pages, or its error.
@@ -335,31 +336,30 @@ impl RelayService for Relays {
         {
             let (entry, attributes, data) =
                 source.reading(source.backend.read_listed(&path, &tag, message.length)).await?;
-            let found = Some(to_wire(Found { path, entry, tag }));
+            let file_entry = Some(to_wire(Found { path, entry, tag }));
             let attributes = Some(attributes_to_wire(attributes));
             return Ok(Response::new(Box::pin(futures::stream::iter([Ok(v1::RelayChunk {
                 data,
-                found,
+                found: file_entry,
                 attributes,
             })]))));
         }
         // Otherwise fetch the metadata first if it is requested, and then stream the range.
-        let mut found = None;
+        let mut file_entry = None;
         let mut attributes = None;
         if message.stat_first {
-            let described = source.during(source.backend.describe(&path)).await?;
+            let description = source.during(source.backend.describe(&path)).await?;
             if message.listed {
-                if tag.as_ref() != Some(&described.tag) {
+                if tag.as_ref() != Some(&description.tag) {
                     return Err(changed(&path));
                 }
                 attributes = Some(attributes_to_wire(source.during(source.backend.attributes(&path)).await?));
             }
-            tag = Some(described.tag.clone());
-            found = Some(to_wire(described));
+            tag = Some(description.tag.clone());
+            file_entry = Some(to_wire(description));
         }
-        let at = message.offset;
-        let left = message.length;
-        let reading = Reading { source, path, tag, found, attributes, at, left };
+        let reading =
+            Reading { source, path, tag, found: file_entry, attributes, at: message.offset, left: message.length };
         Ok(Response::new(Box::pin(futures::stream::try_unfold(reading, Reading::next))))
     }
 

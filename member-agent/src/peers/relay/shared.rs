@@ -25,14 +25,14 @@ impl<T> Shared<T> {
         name: &str,
         create: impl FnOnce() -> Result<Arc<T>, E>,
     ) -> Result<Arc<T>, E> {
-        let mut all = self.0.locked();
+        let mut values = self.0.locked();
         let key = (cluster.to_owned(), name.to_owned());
-        if let Some(value) = all.get(&key).and_then(Weak::upgrade) {
+        if let Some(value) = values.get(&key).and_then(Weak::upgrade) {
             return Ok(value);
         }
-        all.retain(|_, value| value.strong_count() > 0);
+        values.retain(|_, value| value.strong_count() > 0);
         let value = create()?;
-        all.insert(key, Arc::downgrade(&value));
+        values.insert(key, Arc::downgrade(&value));
         Ok(value)
     }
 }

@@ -110,12 +110,12 @@ impl Source {
         // Count at least one byte per range, so that a batch of empty files also reserves a buffer.
         let memory = self.buffers.reserve(bytes.max(count as u64)).await?;
         let reads_files = self.backend.source_detail() == Detail::Full && self.backend.as_relay().is_none();
-        let at_once = if reads_files { FILES_AT_ONCE } else { OBJECTS_AT_ONCE };
+        let concurrent_reads = if reads_files { FILES_AT_ONCE } else { OBJECTS_AT_ONCE };
         // A range that fails gets an error result and no data; the other ranges are still sent.
-        let failed =
+        let failed_result =
             |status| (v1::RelayResult { failure: Some(failure_to_wire(&status)), ..Default::default() }, Bytes::new());
-        let reads = stream::iter(ranges).map(|range| self.read_range(range)).buffered(at_once);
-        let (results, contents): (Vec<_>, Vec<_>) = reads.map(|read| read.unwrap_or_else(failed)).unzip().await;
+        let reads = stream::iter(ranges).map(|range| self.read_range(range)).buffered(concurrent_reads);
+        let (results, contents): (Vec<_>, Vec<_>) = reads.map(|read| read.unwrap_or_else(failed_result)).unzip().await;
         // Concatenate the data of the ranges. A single range needs no copy.
         let contents = <[Bytes; 1]>::try_from(contents).map_or_else(|many| many.concat().into(), |[only]| only);
         let mut frames = fluvial_runtime::spawn_blocking(move || frames::encode(contents, accepts_stride))
@@ -124,7 +124,8 @@ impl Source {
         // The first frame carries the results of all ranges.
         frames[0].results = results;
         Ok(Box::pin(stream::iter(frames).map(move |frame| {
-            let _held = &memory;
+            // Naming the reservation moves it into the stream, which releases it when it is dropped.
+            let _reservation = &memory;
             Ok(frame)
         })))
     }
@@ -156,21 +157,26 @@ impl Source {
         }))
     }
 
-    /// Builds the pages of a listing: first for the files that were skipped since the last call, then for `found`.
-    /// `with_skipped` says whether the caller understands skipped files.
-    pub(super) fn pages(&self, found: Vec<Found>, with_skipped: bool) -> Result<Vec<v1::RelayEntries>, Status> {
-        let skipped = self.backend.take_skipped();
+    /// Builds the pages of a listing: first for the files that were skipped since the last call, then for
+    /// `listed_entries`. `with_skipped` says whether the caller understands skipped files.
+    pub(super) fn pages(
+        &self,
+        listed_entries: Vec<Found>,
+        with_skipped: bool,
+    ) -> Result<Vec<v1::RelayEntries>, Status> {
+        let skipped_files = self.backend.take_skipped();
         // A caller that cannot receive skipped files would mistake an unreadable directory for an empty one, so fail
         // the listing.
-        if !with_skipped && let Some(file) = skipped.iter().find(|file| file.reason == FileReason::Unreadable) {
+        if !with_skipped && let Some(file) = skipped_files.iter().find(|file| file.reason == FileReason::Unreadable) {
             return Err(Status::permission_denied(format!("{:?} cannot be read: {}", file.path, file.message)));
         }
-        let skipped = skipped.chunks(SKIPPED_PAGE).map(|files| v1::RelayEntries {
+        let skipped_pages = skipped_files.chunks(SKIPPED_PAGE).map(|files| v1::RelayEntries {
             entries: Vec::new(),
             skipped: files.iter().map(skipped_to_wire).collect(),
         });
-        let found = v1::RelayEntries { entries: found.into_iter().map(to_wire).collect(), skipped: Vec::new() };
-        Ok(skipped.chain([found]).collect())
+        let entries_page =
+            v1::RelayEntries { entries: listed_entries.into_iter().map(to_wire).collect(), skipped: Vec::new() };
+        Ok(skipped_pages.chain([entries_page]).collect())
     }
 }
 

@@ -109,35 +109,42 @@ async fn carry_out(
     let file = &File { size, mtime_ns, mode, digest: None };
     let no_attributes = &Attributes::default();
     // These encode the three kinds of result: none, a string, and the tag of a written file.
-    let nothing = |()| v1::RelayWritten::default();
-    let text = |text| v1::RelayWritten { results: vec![text], checked: false };
-    let written = |written: Written| v1::RelayWritten { results: vec![written.tag.0], checked: written.checked };
+    let encode_nothing = |()| v1::RelayWritten::default();
+    let encode_text = |text| v1::RelayWritten { results: vec![text], checked: false };
+    let encode_written = |written: Written| v1::RelayWritten { results: vec![written.tag.0], checked: written.checked };
     let result: Result<_, TransferError> = match call {
-        Call::Start => target.wait_for_pending_calls().await.map(nothing),
-        Call::Probe => target.probe(Access::Write).await.map(nothing),
-        Call::Put => target.put(path, file, no_attributes, request.data).await.map(written),
-        Call::Begin => target.begin(path, file, no_attributes).await.map(text),
-        Call::CanContinue { upload } => {
-            target.can_continue(path, &upload).await.map(|can| if can { text(upload) } else { nothing(()) })
+        Call::Start => target.wait_for_pending_calls().await.map(encode_nothing),
+        Call::Probe => target.probe(Access::Write).await.map(encode_nothing),
+        Call::Put => target.put(path, file, no_attributes, request.data).await.map(encode_written),
+        Call::Begin => target.begin(path, file, no_attributes).await.map(encode_text),
+        Call::CanContinue { upload } => target
+            .can_continue(path, &upload)
+            .await
+            .map(|can_continue| if can_continue { encode_text(upload) } else { encode_nothing(()) }),
+        Call::PutPart { upload, offset } => {
+            target.put_part(path, &upload, 0, offset, request.data).await.map(encode_text)
         }
-        Call::PutPart { upload, offset } => target.put_part(path, &upload, 0, offset, request.data).await.map(text),
-        Call::Complete { upload, receipts } => target.complete(path, &upload, file, &receipts).await.map(written),
-        Call::Abort { upload } => target.abort(path, &upload).await.map(nothing),
+        Call::Complete { upload, receipts } => {
+            target.complete(path, &upload, file, &receipts).await.map(encode_written)
+        }
+        Call::Abort { upload } => target.abort(path, &upload).await.map(encode_nothing),
         Call::Rename { from, tag } => target
             .rename(&from, &Tag(tag), path, file, no_attributes)
             .await
-            .map(|renamed| renamed.map(written).unwrap_or_default()),
-        Call::SetModeAndTime { tag } => target.set_mode_and_time(path, &Tag(tag), file).await.map(|tag| text(tag.0)),
-        Call::MakeDirectory => target.make_directory(path, false).await.map(nothing),
-        Call::SetDirectoryMode { mode } => target.set_directory_mode(path, mode).await.map(nothing),
-        Call::MakeSymlink { target: to } => target.make_symlink(path, &to).await.map(written),
+            .map(|renamed| renamed.map(encode_written).unwrap_or_default()),
+        Call::SetModeAndTime { tag } => {
+            target.set_mode_and_time(path, &Tag(tag), file).await.map(|tag| encode_text(tag.0))
+        }
+        Call::MakeDirectory => target.make_directory(path, false).await.map(encode_nothing),
+        Call::SetDirectoryMode { mode } => target.set_directory_mode(path, mode).await.map(encode_nothing),
+        Call::MakeSymlink { target: link_target } => target.make_symlink(path, &link_target).await.map(encode_written),
         Call::SetOwners { changes } => return set_owners(target, changes).await,
         Call::Sync { paths } => {
             let paths: Vec<_> = paths.iter().map(|path| path_from_wire(path)).collect::<Result<_, _>>()?;
-            target.sync(&paths).await.map(nothing)
+            target.sync(&paths).await.map(encode_nothing)
         }
-        Call::Remove => target.remove(path).await.map(nothing),
-        Call::RemoveLeftovers => target.remove_leftovers().await.map(nothing),
+        Call::Remove => target.remove(path).await.map(encode_nothing),
+        Call::RemoveLeftovers => target.remove_leftovers().await.map(encode_nothing),
     };
     result.map_err(|error| status(&error))
 }

@@ -86,40 +86,40 @@ pub(super) fn open(file: &Path, storage: &SecretStorage) -> Result<(CheckedDatab
     let mut connection = CheckedDatabase::open_or_reset(file, Durability::Full, "the hub sends all work again")?;
     connection.pragma_update(None, "secure_delete", "ON")?;
     connection.execute_batch(SCHEMA)?;
-    let in_memory =
+    let secrets_database =
         if let SecretStorage::Memory(Some(file)) = storage { file.to_string_lossy() } else { ":memory:".into() };
-    connection.execute("ATTACH DATABASE ?1 AS in_memory", [in_memory])?;
+    connection.execute("ATTACH DATABASE ?1 AS in_memory", [secrets_database])?;
     connection.execute_batch(IN_MEMORY_SCHEMA)?;
     drop_unusable(&connection)?;
-    let mut held = LedgerState::default();
+    let mut state = LedgerState::default();
     // Rewrite the assignments whose secrets are on disk although they belong in memory.
-    let exposed = load_assignments(&connection, &mut held, storage)?;
-    write(&mut connection, &exposed, storage)?;
-    load_reports(&connection, &mut held)?;
+    let secret_rewrites = load_assignments(&connection, &mut state, storage)?;
+    write(&mut connection, &secret_rewrites, storage)?;
+    load_reports(&connection, &mut state)?;
     let mut statement = connection.prepare("SELECT name, value FROM state")?;
     let mut rows = statement.query([])?;
     while let Some(row) = rows.next()? {
         let name: String = row.get(0)?;
         let value: i64 = row.get(1)?;
         match name.as_str() {
-            EPOCH => held.position.epoch = from_sql(value),
-            CURSOR => held.position.cursor = from_sql(value),
-            NEWEST_EPOCH => held.newest_epoch = from_sql(value),
+            EPOCH => state.position.epoch = from_sql(value),
+            CURSOR => state.position.cursor = from_sql(value),
+            NEWEST_EPOCH => state.newest_epoch = from_sql(value),
             _ => {}
         }
     }
     drop(rows);
     drop(statement);
-    if held.position != Position::default() || !exposed.is_empty() {
+    if state.position != Position::default() || !secret_rewrites.is_empty() {
         // Erase the remains of deleted secrets: earlier releases did not do that, and a crash may have prevented it.
         erase_deleted(&connection, i64::MAX);
     }
-    if held.all().any(|entry| entry.assignment.secrets.are_lost()) {
+    if state.all().any(|entry| entry.assignment.secrets.are_lost()) {
         // Some secret values were lost with the previous process. Resetting the cursor makes the hub send every
         // assignment again.
-        held.position.cursor = 0;
+        state.position.cursor = 0;
     }
-    Ok((connection, held))
+    Ok((connection, state))
 }
 
 /// Erases the remains of deleted rows, which may hold secrets. SQLite overwrites the rows themselves, but the
@@ -150,11 +150,11 @@ fn drop_unusable(connection: &Connection) -> Result<(), Fault> {
     Ok(())
 }
 
-/// Reads the assignments into `held`. Returns changes that rewrite the assignments whose secret values an earlier
+/// Reads the assignments into `state`. Returns changes that rewrite the assignments whose secret values an earlier
 /// release wrote to disk, but which now belong in memory.
 fn load_assignments(
     connection: &Connection,
-    held: &mut LedgerState,
+    state: &mut LedgerState,
     storage: &SecretStorage,
 ) -> Result<Vec<Change>, Fault> {
     let mut statement = connection.prepare(
@@ -164,32 +164,32 @@ fn load_assignments(
          ) AS on_disk LEFT JOIN in_memory.secrets AS kept USING (id)",
     )?;
     let mut rows = statement.query([])?;
-    let mut exposed = Vec::new();
+    let mut secret_rewrites = Vec::new();
     while let Some(row) = rows.next()? {
         let id: String = row.get(0)?;
         let work: String = row.get(2)?;
-        let on_disk: String = row.get(3)?;
-        let content = |source| Fault::Content(id.clone(), source);
-        let on_disk: Secrets = serde_json::from_str(&on_disk).map_err(content)?;
-        let was_on_disk = !on_disk.are_lost();
+        let disk_secrets: String = row.get(3)?;
+        let content_fault = |source| Fault::Content(id.clone(), source);
+        let disk_secrets: Secrets = serde_json::from_str(&disk_secrets).map_err(content_fault)?;
+        let was_on_disk = !disk_secrets.are_lost();
         let secrets = match row.get::<_, Option<String>>(5)? {
-            Some(kept) if !was_on_disk => serde_json::from_str(&kept).map_err(content)?,
-            _ => on_disk,
+            Some(memory_secrets) if !was_on_disk => serde_json::from_str(&memory_secrets).map_err(content_fault)?,
+            _ => disk_secrets,
         };
-        let work = Work::from_json(work.as_bytes()).map_err(content)?;
+        let work = Work::from_json(work.as_bytes()).map_err(content_fault)?;
         let assignment =
             Arc::new(Assignment { generation: from_sql(row.get(1)?), work, secrets, unassigned: row.get(4)?, id });
         if was_on_disk && storage.keeps_in_memory(&assignment) {
-            exposed.push(Change::Assign(assignment.clone()));
+            secret_rewrites.push(Change::Assign(assignment.clone()));
         }
-        held.apply(Change::Assign(assignment));
+        state.apply(Change::Assign(assignment));
     }
-    Ok(exposed)
+    Ok(secret_rewrites)
 }
 
-/// Reads the stored reports into `held`, with whether the hub has confirmed each. Call it after the assignments are
+/// Reads the stored reports into `state`, with whether the hub has confirmed each. Call it after the assignments are
 /// read.
-fn load_reports(connection: &Connection, held: &mut LedgerState) -> Result<(), Fault> {
+fn load_reports(connection: &Connection, state: &mut LedgerState) -> Result<(), Fault> {
     let mut statement = connection.prepare(
         "SELECT id, generation, sequence, report, stored FROM reports
          UNION ALL SELECT id, generation, sequence, report, stored FROM gated_reports",
@@ -198,14 +198,15 @@ fn load_reports(connection: &Connection, held: &mut LedgerState) -> Result<(), F
     while let Some(row) = rows.next()? {
         let id: String = row.get(0)?;
         let report: String = row.get(3)?;
-        let reported = StoredReport {
+        let stored_report = StoredReport {
             generation: from_sql(row.get(1)?),
             sequence: from_sql(row.get(2)?),
             report: Report::from_json(report.as_bytes()).map_err(|source| Fault::Content(id.clone(), source))?,
         };
-        held.apply(Change::StoreReport(id.clone(), Arc::new(reported)));
-        if row.get(4)? {
-            held.apply(Change::Stored(id));
+        state.apply(Change::StoreReport(id.clone(), Arc::new(stored_report)));
+        let is_confirmed: bool = row.get(4)?;
+        if is_confirmed {
+            state.apply(Change::Stored(id));
         }
     }
     Ok(())
@@ -224,17 +225,17 @@ fn put(connection: &Connection, change: &Change, storage: &SecretStorage) -> Res
     let execute = |statement: &str, values: &[&dyn rusqlite::ToSql]| {
         connection.prepare_cached(statement)?.execute(values).map(drop)
     };
-    let number = |name: &str, value: u64| {
+    let put_number = |name: &str, value: u64| {
         execute("INSERT OR REPLACE INTO state(name, value) VALUES(?1, ?2)", params![name, to_sql(value)])
     };
-    let forget = |prefix: &str, id: &str| {
+    let delete_rows = |prefix: &str, id: &str| {
         execute(&format!("DELETE FROM {prefix}assignments WHERE id = ?1"), params![id])?;
         execute(&format!("DELETE FROM {prefix}reports WHERE id = ?1"), params![id])
     };
     match change {
         Change::Assign(assignment) => {
             let Assignment { id, generation, work, secrets, unassigned } = &**assignment;
-            let needed = features::needed(work);
+            let needed_features = features::needed(work);
             let generation = to_sql(*generation);
             let work = encoded(id, work.to_json())?;
             let mut secrets = encoded(id, serde_json::to_string(secrets))?;
@@ -247,7 +248,7 @@ fn put(connection: &Connection, change: &Change, storage: &SecretStorage) -> Res
                 execute("DELETE FROM in_memory.secrets WHERE id = ?1", params![id])?;
             }
             // Work that needs features goes into the `gated_` tables, which an older agent does not read.
-            let (to, from) = if needed.is_empty() {
+            let (table_prefix, other_prefix) = if needed_features.is_empty() {
                 execute(
                     "REPLACE INTO assignments VALUES(?1, ?2, ?3, ?4, ?5)",
                     params![id, generation, work, secrets, unassigned],
@@ -256,17 +257,27 @@ fn put(connection: &Connection, change: &Change, storage: &SecretStorage) -> Res
             } else {
                 execute(
                     "REPLACE INTO gated_assignments VALUES(?1, ?2, ?3, ?4, ?5, ?6)",
-                    params![id, generation, work, secrets, unassigned, encoded(id, serde_json::to_string(&needed))?],
+                    params![
+                        id,
+                        generation,
+                        work,
+                        secrets,
+                        unassigned,
+                        encoded(id, serde_json::to_string(&needed_features))?
+                    ],
                 )?;
                 ("gated_", "")
             };
             // A new generation may need other features than the last. Its report then moves to the other tables with
             // it.
-            execute(&format!("REPLACE INTO {to}reports SELECT * FROM {from}reports WHERE id = ?1"), params![id])?;
-            forget(from, id)?;
+            execute(
+                &format!("REPLACE INTO {table_prefix}reports SELECT * FROM {other_prefix}reports WHERE id = ?1"),
+                params![id],
+            )?;
+            delete_rows(other_prefix, id)?;
         }
-        Change::StoreReport(id, reported) => {
-            let StoredReport { generation, sequence, report } = &**reported;
+        Change::StoreReport(id, stored_report) => {
+            let StoredReport { generation, sequence, report } = &**stored_report;
             let is_gated = connection.prepare_cached("SELECT 1 FROM gated_assignments WHERE id = ?1")?.exists([id])?;
             let table = if is_gated { "gated_reports" } else { "reports" };
             execute(
@@ -282,17 +293,17 @@ fn put(connection: &Connection, change: &Change, storage: &SecretStorage) -> Res
             connection.execute_batch("UPDATE reports SET stored = 0; UPDATE gated_reports SET stored = 0")?
         }
         Change::Forget(id) => {
-            forget("", id)?;
-            forget("gated_", id)?;
+            delete_rows("", id)?;
+            delete_rows("gated_", id)?;
             execute("DELETE FROM in_memory.secrets WHERE id = ?1", params![id])?;
         }
         Change::Position(Position { epoch, cursor }) => {
-            number(EPOCH, *epoch)?;
-            number(CURSOR, *cursor)?;
+            put_number(EPOCH, *epoch)?;
+            put_number(CURSOR, *cursor)?;
             // An older agent advances only `CURSOR`, so a difference later shows that the `gated_` tables are stale.
-            number(GATED_CURSOR, *cursor)?;
+            put_number(GATED_CURSOR, *cursor)?;
         }
-        Change::NewestEpoch(epoch) => number(NEWEST_EPOCH, *epoch)?,
+        Change::NewestEpoch(epoch) => put_number(NEWEST_EPOCH, *epoch)?,
     }
     Ok(())
 }

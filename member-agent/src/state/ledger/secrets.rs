@@ -39,9 +39,10 @@ impl SecretStorage {
         match self {
             Self::Memory(_) => !secrets.0.is_empty(),
             Self::Disk => {
-                let mut named =
+                let mut secret_references =
                     work.endpoints().chain(work.fallback_endpoints()).flat_map(|endpoint| endpoint.secrets.values());
-                named.any(|secret| !secret.cluster.is_empty() && secrets.0.contains_key(&Endpoint::secret_id(secret)))
+                secret_references
+                    .any(|secret| !secret.cluster.is_empty() && secrets.0.contains_key(&Endpoint::secret_id(secret)))
             }
         }
     }

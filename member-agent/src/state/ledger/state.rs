@@ -80,8 +80,8 @@ impl LedgerState {
                 self.unsent.remove(&id);
             }
             Change::Resend => {
-                let last_report = self.entries.iter().filter(|(_, entry)| entry.last_report.is_some());
-                self.unsent = last_report.map(|(id, _)| id.clone()).collect();
+                let entries_with_report = self.entries.iter().filter(|(_, entry)| entry.last_report.is_some());
+                self.unsent = entries_with_report.map(|(id, _)| id.clone()).collect();
             }
             Change::Forget(id) => {
                 self.unsent.remove(&id);
@@ -127,22 +127,22 @@ impl LedgerState {
     /// Ids with the same first two segments (kind of work and namespace) form a queue. The queues take turns, and those
     /// with fewer reports in flight go first. The result may have more than `limit` entries.
     pub(super) fn unsent_in_turns(&self, limit: usize, busy: &HashSet<String>) -> impl Iterator<Item = &Entry> {
-        let mut ranked = Vec::new();
-        let mut next = self.unsent.first();
+        let mut ranked_ids = Vec::new();
+        let mut next_queue_start = self.unsent.first();
         // At most `busy.len()` queues have a report in flight, so this many are enough to find `limit` that have none.
         for _ in 0..limit.saturating_add(busy.len()) {
-            let Some(first) = next else { break };
-            let prefix: String = first.split_inclusive('/').take(2).collect();
+            let Some(first_id) = next_queue_start else { break };
+            let prefix: String = first_id.split_inclusive('/').take(2).collect();
             // `end` sorts after every id with this prefix.
             let end = format!("{prefix}{}", char::MAX);
             let in_flight = busy.iter().filter(|id| id.starts_with(&prefix)).count();
-            let queue = self.unsent.range::<String, _>(first..&end).filter(|id| !busy.contains(*id));
+            let queue = self.unsent.range::<String, _>(first_id..&end).filter(|id| !busy.contains(*id));
             // An id's rank is its position in its queue, counting the queue's reports in flight as ahead of it.
-            ranked.extend((in_flight..).zip(queue).take(limit));
-            next = self.unsent.range(end..).next();
+            ranked_ids.extend((in_flight..).zip(queue).take(limit));
+            next_queue_start = self.unsent.range(end..).next();
         }
-        ranked.sort_unstable();
-        ranked.into_iter().filter_map(|(_, id)| self.entries.get(id))
+        ranked_ids.sort_unstable();
+        ranked_ids.into_iter().filter_map(|(_, id)| self.entries.get(id))
     }
 
     /// Returns the changes after the cursor `sequence` (0 for all).

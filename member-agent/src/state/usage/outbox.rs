@@ -56,22 +56,22 @@ impl Outbox {
             }
             txn.execute("DELETE FROM received WHERE rowid <= ?1", [txn.last_insert_rowid() - MAX_RECEIVED])?;
         }
-        let pending: i64 = txn.query_row("SELECT count(*) FROM pending", [], |row| row.get(0))?;
-        if pending >= MAX_PENDING {
+        let pending_count: i64 = txn.query_row("SELECT count(*) FROM pending", [], |row| row.get(0))?;
+        if pending_count >= MAX_PENDING {
             return Err(Error::Full);
         }
         for entry in entries {
             // Sum reads per hour, or under hour 0 once many sums are pending. An entry without counts has no hour.
-            let hour = entry.counts.map(|_| if pending < MAX_HOURLY { entry.at.as_second() / 3600 } else { 0 });
+            let hour = entry.counts.map(|_| if pending_count < MAX_HOURLY { entry.at.as_second() / 3600 } else { 0 });
             let key = json!([entry.consumer, hour]).to_string();
             let mut sum = entry.clone();
-            let earlier =
+            let stored_row =
                 txn.query_row("SELECT entry FROM pending WHERE key = ?1", [&key], |row| row.get::<_, String>(0));
-            if let Some(earlier) = earlier.optional()? {
-                let earlier: Entry = serde_json::from_str(&earlier)?;
-                sum.at = sum.at.max(earlier.at);
+            if let Some(stored_json) = stored_row.optional()? {
+                let earlier_sum: Entry = serde_json::from_str(&stored_json)?;
+                sum.at = sum.at.max(earlier_sum.at);
                 if let Some(counts) = &mut sum.counts {
-                    *counts += earlier.counts.unwrap_or_default();
+                    *counts += earlier_sum.counts.unwrap_or_default();
                 }
             }
             // Update the row instead of replacing it, so that it keeps its place in the queue.
@@ -108,19 +108,19 @@ impl Outbox {
     /// The oldest pending entries that are due, up to the size of a batch, together with their row ids.
     fn due(&self, is_due: impl Fn(&Entry) -> bool) -> Result<(Vec<i64>, Vec<Entry>), Error> {
         let mut select = self.0.prepare("SELECT rowid, entry FROM pending ORDER BY rowid")?;
-        let mut found = select.query([])?;
-        let mut rows = Vec::new();
+        let mut pending_rows = select.query([])?;
+        let mut row_ids = Vec::new();
         let mut entries = Vec::new();
         while entries.len() < MAX_ENTRIES
-            && let Some(row) = found.next()?
+            && let Some(row) = pending_rows.next()?
         {
             let entry = serde_json::from_str(&row.get::<_, String>(1)?)?;
             if is_due(&entry) {
-                rows.push(row.get(0)?);
+                row_ids.push(row.get(0)?);
                 entries.push(entry);
             }
         }
-        Ok((rows, entries))
+        Ok((row_ids, entries))
     }
 
     /// Deletes the batch that the hub has confirmed.
