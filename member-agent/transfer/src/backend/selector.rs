@@ -73,34 +73,36 @@ impl Selector {
         Pass { rules: self.0.clone(), held: HashMap::new(), needed: HashSet::new() }
     }
 
-    /// Runs `list`, and sends the selected entries to `found`.
+    /// Runs `list`, and sends the selected entries to `output`.
     pub(super) async fn select<F: Future<Output = Result<(), TransferError>>>(
         &self,
-        found: mpsc::Sender<Found>,
+        output: mpsc::Sender<Found>,
         list: impl FnOnce(mpsc::Sender<Found>) -> F,
     ) -> Result<(), TransferError> {
         if self.0.is_none() {
-            return Box::pin(list(found)).await;
+            return Box::pin(list(output)).await;
         }
-        let (sender, mut receiver) = mpsc::channel::<Found>(QUEUE);
+        let (unfiltered_sender, mut unfiltered_entries) = mpsc::channel::<Found>(QUEUE);
         let mut pass = self.pass();
-        let forward = async move {
-            while let Some(entry) = receiver.recv().await {
-                let selected = match entry {
+        let forward_selected = async move {
+            while let Some(entry) = unfiltered_entries.recv().await {
+                let selected = if raw_keys::is_raw(&entry.path) {
                     // An escaped key has already been filtered by its real key, and has no parent directories.
-                    _ if raw_keys::is_raw(&entry.path) => vec![entry],
-                    _ if self.skips(entry.path.as_str(), entry.entry.is_directory()) => continue,
-                    _ => pass.offer(entry)?,
+                    vec![entry]
+                } else if self.skips(entry.path.as_str(), entry.entry.is_directory()) {
+                    continue;
+                } else {
+                    pass.offer(entry)?
                 };
                 for entry in selected {
-                    if found.send(entry).await.is_err() {
+                    if output.send(entry).await.is_err() {
                         return Ok(());
                     }
                 }
             }
             Ok(())
         };
-        futures::future::try_join(Box::pin(list(sender)), forward).await.map(drop)
+        futures::future::try_join(Box::pin(list(unfiltered_sender)), forward_selected).await.map(drop)
     }
 }
 
@@ -133,29 +135,31 @@ impl Pass {
     pub(super) fn keep(&mut self, found: Found) -> Result<Vec<Found>, TransferError> {
         let Some(rules) = &self.rules else { return Ok(vec![found]) };
         // An entry collides if it is a non-directory at or above the path of a nested source, or lies below that path.
-        let collides = |other: &&RelativePath| match other.strip_prefix(&found.path) {
+        let collides = |nested_path: &&RelativePath| match nested_path.strip_prefix(&found.path) {
             Some(_) => !found.entry.is_directory(),
-            None => found.path.strip_prefix(other).is_some(),
+            None => found.path.strip_prefix(nested_path).is_some(),
         };
-        if let Some(other) = rules.nested.iter().find(collides) {
+        if let Some(nested_path) = rules.nested.iter().find(collides) {
             return Err(TransferError::BadEntry {
                 backend: rules.source.clone(),
                 name: found.path.as_str().escape_debug().to_string(),
-                why: format!("it collides with the source at /{other}; exclude it, or give that source another path"),
+                why: format!(
+                    "it collides with the source at /{nested_path}; exclude it, or give that source another path"
+                ),
             });
         }
         // The other source provides this directory, with its own mode.
         if rules.nested.contains(&found.path) {
             return Ok(Vec::new());
         }
-        let mut listed = Vec::new();
+        let mut entries = Vec::new();
         if rules.has_include {
             let parents = std::iter::successors(found.path.parent(), RelativePath::parent);
             let newly_needed = parents.take_while(|parent| self.needed.insert(parent.clone()));
-            listed.extend(newly_needed.filter_map(|parent| self.held.remove(&parent)));
-            listed.reverse();
+            entries.extend(newly_needed.filter_map(|parent| self.held.remove(&parent)));
+            entries.reverse();
         }
-        listed.push(found);
-        Ok(listed)
+        entries.push(found);
+        Ok(entries)
     }
 }

@@ -79,26 +79,26 @@ impl Uploader {
         self.backend.abort(&self.path, id).await
     }
 
-    /// Uploads the whole file, with up to `at_once` parts in flight. `read(offset, length)` supplies the data. A
+    /// Uploads the whole file, with up to `max_in_flight` parts in flight. `read(offset, length)` supplies the data. A
     /// failure aborts the upload.
-    pub async fn run<F>(mut self, at_once: usize, read: impl Fn(u64, u64) -> F) -> Result<Written, TransferError>
+    pub async fn run<F>(mut self, max_in_flight: usize, read: impl Fn(u64, u64) -> F) -> Result<Written, TransferError>
     where
         F: Future<Output = Result<Bytes, TransferError>>,
     {
         let size = self.file.size;
-        let step = self.part_size;
-        if size <= step {
+        let part_size = self.part_size;
+        if size <= part_size {
             return self.finish(read(0, size).await?).await;
         }
-        let id = &self.begin().await?;
+        let upload_id = &self.begin().await?;
         let this = &self;
-        let at_once = if self.backend.part_limits().in_order { 1 } else { at_once };
-        let parts = stream::iter(0..size.div_ceil(step)).map(|number| {
-            let data = read(number * step, step.min(size - number * step));
-            async move { this.put_part(id, number, data.await?).await }
+        let max_in_flight = if self.backend.part_limits().in_order { 1 } else { max_in_flight };
+        let parts = stream::iter(0..size.div_ceil(part_size)).map(|number| {
+            let data = read(number * part_size, part_size.min(size - number * part_size));
+            async move { this.put_part(upload_id, number, data.await?).await }
         });
-        let written = match parts.buffered(at_once).try_collect::<Vec<_>>().await {
-            Ok(receipts) => self.backend.complete(&self.path, id, &self.file, &receipts).await,
+        let written = match parts.buffered(max_in_flight).try_collect::<Vec<_>>().await {
+            Ok(receipts) => self.backend.complete(&self.path, upload_id, &self.file, &receipts).await,
             Err(error) => Err(error),
         };
         if written.is_err() {

@@ -74,23 +74,26 @@ impl Web {
     /// Opens a URL without contacting it. The options are OpenDAL's: `username` and, among the secrets, `password` or
     /// `token`.
     pub(crate) fn new(location: &Location) -> Result<Self, TransferError> {
-        let bad = |why: String| TransferError::BadLocation { uri: location.redacted(), why };
-        let mut url = Url::parse(&location.uri).map_err(|error| bad(error.to_string()))?;
+        let bad_location = |why: String| TransferError::BadLocation { uri: location.redacted(), why };
+        let mut url = Url::parse(&location.uri).map_err(|error| bad_location(error.to_string()))?;
         if !url.username().is_empty() || url.password().is_some() || url.query().is_some() || url.fragment().is_some() {
-            return Err(bad("it must not contain a user, password, query or fragment".to_owned()));
+            return Err(bad_location("it must not contain a user, password, query or fragment".to_owned()));
         }
-        let single = if url.path().ends_with('/') {
+        let single_file = if url.path().ends_with('/') {
             None
         } else {
-            let last = decoded(url.path().rsplit('/').next().unwrap_or_default());
-            Some(RelativePath::parse(&last).map_err(|error| bad(error.to_string()))?)
+            let file_name = decoded(url.path().rsplit('/').next().unwrap_or_default());
+            Some(RelativePath::parse(&file_name).map_err(|error| bad_location(error.to_string()))?)
         };
         // Decode and re-encode the segments, to normalize names as users write them.
         let path: Vec<_> = url.path().split('/').skip(1).map(decoded).collect();
-        url.path_segments_mut().map_err(|()| bad("it must be `https://HOST/…`".to_owned()))?.clear().extend(path);
+        url.path_segments_mut()
+            .map_err(|()| bad_location("it must be `https://HOST/…`".to_owned()))?
+            .clear()
+            .extend(path);
         let secret_header = |text: String| {
             let mut value = header::HeaderValue::from_str(&text)
-                .map_err(|_| bad("a secret is not a valid header value".to_owned()))?;
+                .map_err(|_| bad_location("a secret is not a valid header value".to_owned()))?;
             value.set_sensitive(true);
             Ok(value)
         };
@@ -98,8 +101,8 @@ impl Web {
             (Some(token), _) => Some(secret_header(format!("Bearer {token}"))?),
             (None, Some(user)) => {
                 use base64::Engine as _;
-                let both = format!("{user}:{}", location.option("password").unwrap_or_default());
-                Some(secret_header(format!("Basic {}", base64::engine::general_purpose::STANDARD.encode(both)))?)
+                let credentials = format!("{user}:{}", location.option("password").unwrap_or_default());
+                Some(secret_header(format!("Basic {}", base64::engine::general_purpose::STANDARD.encode(credentials)))?)
             }
             (None, None) => None,
         };
@@ -107,7 +110,7 @@ impl Web {
         Ok(Self {
             http,
             url,
-            single,
+            single: single_file,
             is_directory: OnceCell::new(),
             authorization,
             name: location.redacted(),
@@ -283,8 +286,8 @@ impl Web {
         let path = directory.as_str();
         let page = retried(|| async {
             let answer = self.send(op, path, Method::GET, &url, &HeaderMap::new()).await?;
-            let html = answer.headers().get(header::CONTENT_TYPE).and_then(|kind| kind.to_str().ok());
-            if !html.is_some_and(|kind| kind.starts_with("text/html")) {
+            let content_type = answer.headers().get(header::CONTENT_TYPE).and_then(|kind| kind.to_str().ok());
+            if !content_type.is_some_and(|kind| kind.starts_with("text/html")) {
                 return Err(self.malformed(op, path, "no index page, which a location that ends in `/` needs"));
             }
             self.body(op, path, answer, MAX_INDEX).await
@@ -293,8 +296,9 @@ impl Web {
         let mut directories = Vec::new();
         let mut files = Vec::new();
         for IndexEntry { name, is_directory } in entries(&url, &String::from_utf8_lossy(&page)) {
-            let full = if directory.is_root() { name } else { format!("{directory}/{name}") };
-            let path = RelativePath::parse(&full).map_err(|error| self.bad_entry(&full, error.to_string()))?;
+            let full_path = if directory.is_root() { name } else { format!("{directory}/{name}") };
+            let path =
+                RelativePath::parse(&full_path).map_err(|error| self.bad_entry(&full_path, error.to_string()))?;
             if is_directory {
                 directories.push(path);
             } else {
@@ -314,27 +318,27 @@ struct IndexEntry {
 
 /// The links of an index page that lead directly below the page's own URL.
 fn entries(page: &Url, html: &str) -> std::collections::BTreeSet<IndexEntry> {
-    let mut found = std::collections::BTreeSet::new();
-    let lower = html.to_ascii_lowercase();
-    let mut at = 0;
+    let mut children = std::collections::BTreeSet::new();
+    let lowercase_html = html.to_ascii_lowercase();
+    let mut position = 0;
     // Find each quoted `href` value, in upper or lower case, and resolve it against the page.
-    while let Some(start) = lower[at..].find("href=").map(|start| at + start + "href=".len()) {
-        at = start;
+    while let Some(start) = lowercase_html[position..].find("href=").map(|start| position + start + "href=".len()) {
+        position = start;
         let Some(quote) = html[start..].chars().next().filter(|quote| matches!(quote, '"' | '\'')) else { continue };
         let Some(end) = html[start + 1..].find(quote).map(|end| start + 1 + end) else { break };
-        at = end;
+        position = end;
         let link = html[start + 1..end].replace("&amp;", "&").replace("&#39;", "'").replace("&quot;", "\"");
         let Ok(target) = page.join(&link) else { continue };
 
         // Keep only a link to a direct child of the page, on the same server.
-        let below = target.path().strip_prefix(page.path()).unwrap_or_default();
-        let name = decoded(below.trim_end_matches('/'));
+        let relative_path = target.path().strip_prefix(page.path()).unwrap_or_default();
+        let name = decoded(relative_path.trim_end_matches('/'));
         let is_plain_link = target.origin() == page.origin() && target.query().is_none() && target.fragment().is_none();
-        if is_plain_link && !name.is_empty() && !below.trim_end_matches('/').contains('/') {
-            found.insert(IndexEntry { name, is_directory: below.ends_with('/') });
+        if is_plain_link && !name.is_empty() && !relative_path.trim_end_matches('/').contains('/') {
+            children.insert(IndexEntry { name, is_directory: relative_path.ends_with('/') });
         }
     }
-    found
+    children
 }
 
 /// Percent-decodes a URL segment.
@@ -367,34 +371,35 @@ impl Source for Web {
     }
 
     /// Lists the single file, or follows the index pages and requests the headers of each file that they link to.
-    async fn list(&self, _: Detail, found: mpsc::Sender<Found>) -> Result<(), TransferError> {
-        let list = |found: mpsc::Sender<Found>| async move {
+    async fn list(&self, _: Detail, output: mpsc::Sender<Found>) -> Result<(), TransferError> {
+        let list = |output: mpsc::Sender<Found>| async move {
             if let Some(file) = self.single_file().await? {
                 let file = self.stat_entry(file).await?;
                 // A dropped receiver is not an error.
-                let _ = found.send(file).await;
+                let _ = output.send(file).await;
                 return Ok(());
             }
-            let mut open = vec![RelativePath::root()];
-            while let Some(directory) = open.pop() {
+            let mut queued_directories = vec![RelativePath::root()];
+            while let Some(directory) = queued_directories.pop() {
                 let index = self.index(&directory).await;
                 let (mut directories, mut files) = self.unless_vanished(&directory, index).await?.unwrap_or_default();
                 directories.retain(|path| !self.selector.skips(path.as_str(), true));
                 files.retain(|path| !self.selector.skips(path.as_str(), false));
                 for path in &directories {
-                    let own = Found { path: path.clone(), entry: Entry::DIRECTORY, tag: Tag(String::new()) };
-                    if found.send(own).await.is_err() {
+                    let directory_entry =
+                        Found { path: path.clone(), entry: Entry::DIRECTORY, tag: Tag(String::new()) };
+                    if output.send(directory_entry).await.is_err() {
                         return Ok(());
                     }
                 }
-                open.extend(directories);
+                queued_directories.extend(directories);
                 let heads = files
                     .into_iter()
                     .map(|path| async move { self.unless_vanished(&path, self.stat_entry(&path).await).await });
                 let mut heads = stream::iter(heads).buffer_unordered(CONCURRENT_HEADS);
                 while let Some(file) = heads.next().await {
                     if let Some(file) = file?
-                        && found.send(file).await.is_err()
+                        && output.send(file).await.is_err()
                     {
                         return Ok(());
                     }
@@ -402,7 +407,7 @@ impl Source for Web {
             }
             Ok(())
         };
-        self.selector.select(found, list).await
+        self.selector.select(output, list).await
     }
 
     async fn stat(&self, path: &RelativePath) -> Result<Found, TransferError> {
@@ -430,33 +435,33 @@ impl Source for Web {
             headers.insert(name, value);
         }
         let op = "read";
-        let shown = path.as_str();
+        let path_text = path.as_str();
         retried(|| async {
-            let answer = self.send(op, shown, Method::GET, &url, &headers).await?;
+            let answer = self.send(op, path_text, Method::GET, &url, &headers).await?;
             // Find the size of the whole file, and check that the response begins at `offset`.
-            let size = match answer.status() {
+            let file_size = match answer.status() {
                 // A range past the end reads as empty, unless the file has shrunk, which changes its version token.
                 StatusCode::RANGE_NOT_SATISFIABLE => {
-                    let now = self.stat_entry(path).await?;
-                    let same = tag.is_none_or(|tag| *tag == now.tag);
-                    return if same { Ok(Bytes::new()) } else { Err(self.changed(shown)) };
+                    let current_entry = self.stat_entry(path).await?;
+                    let is_unchanged = tag.is_none_or(|tag| *tag == current_entry.tag);
+                    return if is_unchanged { Ok(Bytes::new()) } else { Err(self.changed(path_text)) };
                 }
                 StatusCode::PARTIAL_CONTENT => match range_of(answer.headers()) {
-                    Some((first, size)) if first == offset => size,
-                    _ => return Err(self.malformed(op, shown, "a different range than requested")),
+                    Some((first, file_size)) if first == offset => file_size,
+                    _ => return Err(self.malformed(op, path_text, "a different range than requested")),
                 },
-                _ if offset > 0 => return Err(self.malformed(op, shown, "the whole file instead of a range")),
-                _ => length_of(answer.headers()).ok_or_else(|| self.malformed(op, shown, "no length"))?,
+                _ if offset > 0 => return Err(self.malformed(op, path_text, "the whole file instead of a range")),
+                _ => length_of(answer.headers()).ok_or_else(|| self.malformed(op, path_text, "no length"))?,
             };
-            let version = self.version(shown, answer.headers(), size)?;
+            let version = self.version(path_text, answer.headers(), file_size)?;
             if tag.is_some_and(|tag| *tag != version.tag()) {
-                return Err(self.changed(shown));
+                return Err(self.changed(path_text));
             }
-            if answer.status() != StatusCode::PARTIAL_CONTENT && size > length {
-                return Err(self.malformed(op, shown, "the whole file instead of a range"));
+            if answer.status() != StatusCode::PARTIAL_CONTENT && file_size > length {
+                return Err(self.malformed(op, path_text, "the whole file instead of a range"));
             }
-            let body = self.body(op, shown, answer, length).await?;
-            if body.len() as u64 == length.min(size.saturating_sub(offset)) {
+            let body = self.body(op, path_text, answer, length).await?;
+            if body.len() as u64 == length.min(file_size.saturating_sub(offset)) {
                 return Ok(body);
             }
             Err(TransferError::Unreachable {

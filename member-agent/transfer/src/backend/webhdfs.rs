@@ -44,18 +44,20 @@ impl WebHdfs {
     /// The options are OpenDAL's: `endpoint` (for TLS: `https://HOST:PORT`; several name nodes separated by commas),
     /// `user_name` and, among the secrets, `delegation`.
     pub(crate) fn new(location: &Location, rest: &str) -> Result<Self, TransferError> {
-        let bad = |why: String| TransferError::BadLocation { uri: location.redacted(), why };
+        let bad_location = |why: String| TransferError::BadLocation { uri: location.redacted(), why };
         let (authority, path) = rest.split_once('/').unwrap_or((rest, ""));
         if authority.is_empty() || authority.contains(['@', '?', '#']) {
-            return Err(bad("it must be `webhdfs://HOST:PORT/DIR`, with the name node's HTTP port".to_owned()));
+            return Err(bad_location(
+                "it must be `webhdfs://HOST:PORT/DIR`, with the name node's HTTP port".to_owned(),
+            ));
         }
         let path = path.trim_end_matches('/');
         if !path.is_empty() {
-            RelativePath::parse(path).map_err(|error| bad(error.to_string()))?;
+            RelativePath::parse(path).map_err(|error| bad_location(error.to_string()))?;
         }
         // OpenDAL's root stays `/` instead of the directory, because OpenDAL creates a missing root, and a source must
         // never be written to.
-        let open = |endpoint: &str| {
+        let open_name_node = |endpoint: &str| {
             let mut builder = services::Webhdfs::default().root("/").endpoint(endpoint.trim());
             if let Some(user) = location.option("user_name") {
                 builder = builder.user_name(user);
@@ -63,16 +65,16 @@ impl WebHdfs {
             if let Some(token) = location.option("delegation") {
                 builder = builder.delegation(token);
             }
-            let operator = Operator::new(builder).map_err(|error| bad(error.message().to_owned()))?;
+            let operator = Operator::new(builder).map_err(|error| bad_location(error.message().to_owned()))?;
             // The name node redirects reads to a data node.
             Dal::new(operator, crate::access::metadata_services::redirects(MAX_REDIRECTS), location)
         };
         let endpoints = location.option("endpoint").map_or_else(|| format!("http://{authority}"), str::to_owned);
         let mut endpoints = endpoints.split(',');
-        let dal = open(endpoints.next().unwrap_or_default())?;
+        let dal = open_name_node(endpoints.next().unwrap_or_default())?;
         let mut nodes = vec![dal.operator.clone()];
         for endpoint in endpoints.filter(|endpoint| !endpoint.trim().is_empty()) {
-            nodes.push(open(endpoint)?.operator);
+            nodes.push(open_name_node(endpoint)?.operator);
         }
         let prefix = if path.is_empty() { String::new() } else { format!("{path}/") };
         Ok(Self { dal, nodes, active: AtomicUsize::new(0), prefix, selector: Selector::of(location)? })
@@ -114,31 +116,31 @@ impl WebHdfs {
     async fn list_one(
         &self,
         directory: &str,
-        found: &mpsc::Sender<Found>,
+        output: &mpsc::Sender<Found>,
     ) -> Result<Option<Vec<String>>, TransferError> {
-        let shown = directory.strip_prefix(&self.prefix).unwrap_or(directory);
+        let relative_directory = directory.strip_prefix(&self.prefix).unwrap_or(directory);
         let key = if directory.is_empty() { "/" } else { directory };
-        let mut entries = self.request("list", shown, REQUEST_LIMIT, |node| node.lister(key)).await?;
-        let mut below = Vec::new();
+        let mut entries = self.request("list", relative_directory, REQUEST_LIMIT, |node| node.lister(key)).await?;
+        let mut subdirectories = Vec::new();
         loop {
             let next = self.dal.with_timeout("list", REQUEST_LIMIT, entries.try_next()).await?;
-            let Some(entry) = next.map_err(|error| self.dal.failed("list", shown, &error))? else {
-                return Ok(Some(below));
+            let Some(entry) = next.map_err(|error| self.dal.failed("list", relative_directory, &error))? else {
+                return Ok(Some(subdirectories));
             };
             let name = entry.path().strip_prefix(directory).unwrap_or(entry.path()).trim_matches('/');
             if name.is_empty() {
                 continue;
             }
-            let full = format!("{directory}{name}");
-            let relative = full.strip_prefix(&self.prefix).unwrap_or(&full);
-            if self.selector.skips(relative, entry.metadata().is_dir()) {
+            let full_path = format!("{directory}{name}");
+            let relative_path = full_path.strip_prefix(&self.prefix).unwrap_or(&full_path);
+            if self.selector.skips(relative_path, entry.metadata().is_dir()) {
                 continue;
             }
-            let path = self.dal.path(&full, relative)?;
+            let path = self.dal.path(&full_path, relative_path)?;
             if entry.metadata().is_dir() {
-                below.push(format!("{full}/"));
+                subdirectories.push(format!("{full_path}/"));
             }
-            if found.send(to_found(path, entry.metadata())).await.is_err() {
+            if output.send(to_found(path, entry.metadata())).await.is_err() {
                 return Ok(None);
             }
         }

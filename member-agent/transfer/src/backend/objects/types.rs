@@ -63,22 +63,23 @@ impl Object {
     /// The object in a response to HEAD, or to a GET without a range.
     pub(super) fn from_headers(key: &str, reply: &Reply, dialect: &Dialect) -> Self {
         let prefix = dialect.limits.headers.metadata;
-        let own = |name| reply.header(&format!("{prefix}{name}")).map(str::to_owned);
+        let user_metadata = |name| reply.header(&format!("{prefix}{name}")).map(str::to_owned);
         let mut object = Self {
             key: key.to_owned(),
             version: unquoted(&reply.etag()),
             size: reply.header("content-length").and_then(|size| size.parse().ok()).unwrap_or(reply.body.len() as u64),
             modified_ns: reply.modified_ns().unwrap_or(0),
             archive: reply.header(dialect.class).filter(|class| is_archive(class)).map(str::to_owned),
-            mtime: own(MTIME),
-            mode: own(dialect.mode),
-            kind: own(dialect.kind),
+            mtime: user_metadata(MTIME),
+            mode: user_metadata(dialect.mode),
+            kind: user_metadata(dialect.kind),
             attributes: Attributes::from_headers(&reply.headers, prefix),
             ..Self::default()
         };
         // GCS adds `Expires` to every answer, so there the header does not show that the object has one.
-        let is_own = |name: &str| name != "expires" || reply.header("x-goog-generation").is_none();
-        for name in UNCOPIED_HEADERS.into_iter().filter(|name| reply.header(name).is_some() && is_own(name)) {
+        let belongs_to_object = |name: &str| name != "expires" || reply.header("x-goog-generation").is_none();
+        for name in UNCOPIED_HEADERS.into_iter().filter(|name| reply.header(name).is_some() && belongs_to_object(name))
+        {
             object.attributes.note_unread(&format!("its header {name} is left out"));
         }
         object.noting_foreign_mtime()

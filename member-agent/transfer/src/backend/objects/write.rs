@@ -186,13 +186,13 @@ impl Objects {
         receipts: &[String],
     ) -> Result<Written, TransferError> {
         let negotiates_crc = self.dialect.negotiates_crc;
-        let lost = || self.client.lost_upload(key);
+        let lost_upload = || self.client.lost_upload(key);
         let parts: Option<Vec<_>> = receipts.iter().map(|receipt| Receipt::parse(receipt, negotiates_crc)).collect();
-        let size: Option<u64> = parts.iter().flatten().map(|part| Some(part.sum?.1)).sum();
-        if size.is_some_and(|size| size != file.size) {
-            return Err(lost());
+        let total_size: Option<u64> = parts.iter().flatten().map(|part| Some(part.sum?.1)).sum();
+        if total_size.is_some_and(|total_size| total_size != file.size) {
+            return Err(lost_upload());
         }
-        let parts = parts.ok_or_else(lost)?;
+        let parts = parts.ok_or_else(lost_upload)?;
         let crc = combined(self.dialect.crc, &parts);
         let (created, has_md5) = match if_present(self.service.complete(key, upload, &parts).await)? {
             Some(created) if !self.dialect.has_partial_results || !created.version.is_empty() => (created, true),
@@ -201,9 +201,10 @@ impl Objects {
             _ => {
                 let is_ours = |object: &Object| {
                     object.file() == File { digest: None, ..*file }
-                        && crc.zip(object.crc).is_none_or(|(sent, kept)| sent == kept)
+                        && crc.zip(object.crc).is_none_or(|(sent_crc, stored_crc)| sent_crc == stored_crc)
                 };
-                let object = if_present(self.service.stat_with_crc(key).await)?.filter(is_ours).ok_or_else(lost)?;
+                let object =
+                    if_present(self.service.stat_with_crc(key).await)?.filter(is_ours).ok_or_else(lost_upload)?;
                 (Created { version: object.version, crc: object.crc }, false)
             }
         };

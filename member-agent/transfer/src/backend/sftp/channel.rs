@@ -96,33 +96,33 @@ async fn receive(stream: &mut (impl AsyncRead + Unpin)) -> Result<Response> {
 /// silent for too long.
 async fn carry(
     stream: impl AsyncRead + AsyncWrite,
-    queued: &mut mpsc::Receiver<Queued>,
-    waiting: &Mutex<HashMap<u32, oneshot::Sender<Response>>>,
+    request_queue: &mut mpsc::Receiver<Queued>,
+    responders: &Mutex<HashMap<u32, oneshot::Sender<Response>>>,
 ) -> Result<()> {
     let (mut reader, writer) = tokio::io::split(stream);
     let watchdog = Watchdog::default();
-    let waiting = || waiting.locked();
-    let send = async {
+    let open_requests = || responders.locked();
+    let send_requests = async {
         let mut writer = BufWriter::new(writer);
         let mut id = 0_u32;
-        while let Some((request, sender)) = queued.recv().await {
+        while let Some((request, sender)) = request_queue.recv().await {
             id = id.wrapping_add(1);
             // Idle time does not count as silence, so restart the timeout with the first open request.
-            if waiting().is_empty() {
+            if open_requests().is_empty() {
                 watchdog.progress();
             }
-            waiting().insert(id, sender);
+            open_requests().insert(id, sender);
             writer.write_all(&request.finish(id)).await?;
-            if queued.is_empty() {
+            if request_queue.is_empty() {
                 writer.flush().await?;
             }
         }
         Ok(())
     };
-    let deliver = async {
+    let deliver_responses = async {
         loop {
             let response = receive(&mut reader).await?;
-            if let Some(sender) = waiting().remove(&response.id) {
+            if let Some(sender) = open_requests().remove(&response.id) {
                 watchdog.progress();
                 // A failed send is ignored, because it only means that the caller has stopped waiting.
                 let _ = sender.send(response);
@@ -130,16 +130,16 @@ async fn carry(
         }
     };
     // Ends when the server has been silent for too long while requests are open.
-    let watch = async {
+    let detect_silence = async {
         watchdog.stalled(SILENCE).await;
-        while waiting().is_empty() {
+        while open_requests().is_empty() {
             watchdog.stalled(SILENCE).await;
         }
     };
     tokio::select! {
-        sent = send => sent,
-        failed = deliver => Result::<Infallible>::map(failed, drop),
-        () = watch => Err(Error::Lost(format!("timed out after {} s without an answer", SILENCE.as_secs()))),
+        sent = send_requests => sent,
+        failed = deliver_responses => Result::<Infallible>::map(failed, drop),
+        () = detect_silence => Err(Error::Lost(format!("timed out after {} s without an answer", SILENCE.as_secs()))),
     }
 }
 

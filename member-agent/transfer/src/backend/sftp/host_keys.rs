@@ -20,21 +20,21 @@ impl HostKeys {
              such as @cert-authority"
                 .to_owned()
         };
-        let mut trusted = Self::default();
+        let mut trusted_keys = Self::default();
         for line in text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#')) {
-            let before = trusted.len();
+            let count_before_line = trusted_keys.len();
             for word in line.split([' ', '\t', ',']) {
                 if word.starts_with("SHA256:") {
-                    trusted.fingerprints.push(word.trim_end_matches('=').parse().map_err(|_| invalid())?);
+                    trusted_keys.fingerprints.push(word.trim_end_matches('=').parse().map_err(|_| invalid())?);
                 } else if word.starts_with("AAAA") {
-                    trusted.keys.push(parse_public_key_base64(word).map_err(|_| invalid())?);
+                    trusted_keys.keys.push(parse_public_key_base64(word).map_err(|_| invalid())?);
                 }
             }
-            if trusted.len() == before || line.starts_with('@') {
+            if trusted_keys.len() == count_before_line || line.starts_with('@') {
                 return Err(invalid());
             }
         }
-        Ok(trusted)
+        Ok(trusted_keys)
     }
 
     fn len(&self) -> usize {
@@ -54,15 +54,15 @@ impl HostKeys {
 
     /// Returns the error message for an untrusted host key. It shows the key, and the option that would trust it.
     pub(super) fn refusal(&self, key: &PublicKey) -> String {
-        let whole = key.to_openssh().ok().filter(|text| text.len() <= MAX_QUOTED);
-        let shown = whole.unwrap_or_else(|| key.algorithm().to_string());
+        let full_key = key.to_openssh().ok().filter(|text| text.len() <= MAX_QUOTED);
+        let key_text = full_key.unwrap_or_else(|| key.algorithm().to_string());
         let problem = match self.len() {
             0 => "is not known",
             _ => "differs from the option `host_key`: it was replaced, or somebody intercepts the connection",
         };
         format!(
-            "the server's host key ({shown}) {problem}; if its administrator confirms the key, trust it with the option \
-             host_key={}",
+            "the server's host key ({key_text}) {problem}; if its administrator confirms the key, trust it with the \
+             option host_key={}",
             key.fingerprint(HashAlg::Sha256)
         )
     }

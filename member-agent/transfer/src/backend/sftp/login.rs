@@ -134,7 +134,7 @@ impl Login {
         algorithms.retain(|algorithm| *algorithm != Algorithm::Rsa { hash: None });
         // Prefer the algorithms that a trusted key can use.
         algorithms.sort_by_key(|algorithm| !self.host_keys.may_use(algorithm));
-        let mut refusal = None;
+        let mut first_refusal = None;
         loop {
             let mut config = Config::default();
             config.preferred.key = algorithms.clone().into();
@@ -142,28 +142,28 @@ impl Login {
             config.keepalive_interval = Some(KEEPALIVE);
             config.inactivity_timeout = Some(KEEPALIVE * 5);
             config.nodelay = true;
-            let refused = Arc::new(OnceLock::new());
-            let verifier = Verifier { trusted: self.host_keys.clone(), refused: refused.clone() };
-            let connected = client::connect(Arc::new(config), (self.host.as_str(), self.port), verifier).await;
+            let refused_key = Arc::new(OnceLock::new());
+            let verifier = Verifier { trusted: self.host_keys.clone(), refused: refused_key.clone() };
+            let connection = client::connect(Arc::new(config), (self.host.as_str(), self.port), verifier).await;
             // No key was refused this time. If the connection failed anyway, an earlier refusal is the better error.
-            let Some(key) = refused.get() else {
-                return connected.map_err(|error| refusal.unwrap_or_else(|| error.into()));
+            let Some(key) = refused_key.get() else {
+                return connection.map_err(|error| first_refusal.unwrap_or_else(|| error.into()));
             };
             // Remember the first refusal, and try again with the remaining key types that may be trusted.
-            let first = refusal.get_or_insert_with(|| Error::Unusable(self.host_keys.refusal(key)));
+            let refusal_error = first_refusal.get_or_insert_with(|| Error::Unusable(self.host_keys.refusal(key)));
             algorithms.retain(|algorithm| !signs_with(key, algorithm) && self.host_keys.may_use(algorithm));
             if algorithms.is_empty() {
-                return Err(first.clone());
+                return Err(refusal_error.clone());
             }
         }
     }
 
     /// Offers the key and then the password, since a server may want either or both.
     async fn authenticate(&self, connection: &mut Connection, key: Option<Arc<PrivateKey>>) -> Result<()> {
-        let mut offered = Vec::new();
-        let first = match key {
+        let mut offered_credentials = Vec::new();
+        let first_answer = match key {
             Some(key) => {
-                offered.push(format!("the key {}", key.fingerprint(HashAlg::Sha256)));
+                offered_credentials.push(format!("the key {}", key.fingerprint(HashAlg::Sha256)));
                 let hash = if key.algorithm().is_rsa() { connection.best_supported_rsa_hash().await? } else { None };
                 let key = PrivateKeyWithHashAlg::new(key, hash.flatten().or(Some(HashAlg::Sha256)));
                 connection.authenticate_publickey(&self.user, key).await?
@@ -171,9 +171,9 @@ impl Login {
             None => connection.authenticate_none(&self.user).await?,
         };
         // `None` means that the login has succeeded already.
-        let Some(methods) = remaining_methods(first)? else { return Ok(()) };
+        let Some(methods) = remaining_methods(first_answer)? else { return Ok(()) };
         if let Some(password) = self.password.as_ref().map(|password| password.expose_secret()) {
-            offered.push("the password".to_owned());
+            offered_credentials.push("the password".to_owned());
             let is_accepted = if methods.contains(&MethodKind::Password) {
                 remaining_methods(connection.authenticate_password(&self.user, password).await?)?.is_none()
             } else {
@@ -183,9 +183,9 @@ impl Login {
                 return Ok(());
             }
         }
-        let offered = offered.join(" and ");
+        let offered_credentials = offered_credentials.join(" and ");
         let methods = methods.iter().map(String::from).collect::<Vec<_>>().join(", ");
-        Err(Error::LoginRefused(format!("{offered} of user {:?}; the server takes {methods}", self.user)))
+        Err(Error::LoginRefused(format!("{offered_credentials} of user {:?}; the server takes {methods}", self.user)))
     }
 
     /// Logs in by keyboard-interactive authentication, answering one prompt with the password, as PAM expects. Returns

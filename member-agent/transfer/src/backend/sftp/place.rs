@@ -308,14 +308,14 @@ impl Place {
         let mut directory = self.full.as_str();
         loop {
             match if_present(self.session.stat(directory).await)? {
-                Some(there) if there.is_directory() => break,
+                Some(stat) if stat.is_directory() => break,
                 Some(_) => return Err(Error::NotADirectory),
                 None => directory = parent(directory).ok_or(Error::NotFound)?,
             }
         }
-        let at = join(directory, temporary);
-        let written = self.session.open(&at, Open::Create).await?.write_and_close(0, b"1").await;
-        self.session.remove_file(at.as_bytes()).await.and(written)
+        let probe_path = join(directory, temporary);
+        let write_result = self.session.open(&probe_path, Open::Create).await?.write_and_close(0, b"1").await;
+        self.session.remove_file(probe_path.as_bytes()).await.and(write_result)
     }
 }
 

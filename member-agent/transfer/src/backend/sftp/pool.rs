@@ -62,19 +62,19 @@ impl Pool {
     /// Returns the least busy connection, and a permit for one call. Connects if there is no connection, or if all are
     /// busy and the pool may grow.
     pub(super) async fn lease(&self) -> Result<(Arc<Session>, OwnedSemaphorePermit)> {
-        let asked = Instant::now();
+        let requested_at = Instant::now();
         let permit = self.calls.clone().acquire_owned().await.map_err(|error| Error::Lost(error.to_string()))?;
         if let Some(session) = self.least_busy() {
             // Each running call holds one reference to the session. The pool and this function hold the other two.
             let is_busy = Arc::strong_count(&session) >= BUSY + 2;
-            let another = if is_busy { self.grow().await } else { None };
-            return Ok((another.unwrap_or(session), permit));
+            let new_session = if is_busy { self.grow().await } else { None };
+            return Ok((new_session.unwrap_or(session), permit));
         }
         let mut last_failure = self.last_failure.lock().await;
         match (self.least_busy(), &*last_failure) {
             (Some(session), _) => Ok((session, permit)),
             // All callers who waited for a connection attempt share its failure, instead of each trying again.
-            (None, Some((at, error))) if *at > asked => Err(error.clone()),
+            (None, Some((failed_at, error))) if *failed_at > requested_at => Err(error.clone()),
             (None, _) => Ok((self.connect(&mut last_failure).await?, permit)),
         }
     }

@@ -194,7 +194,7 @@ impl Session {
             // Request several pages at once, and twice as many in each round, to save round trips.
             let pages =
                 (0..pages_in_flight).map(|_| self.channel.call(directory.request(Call::ReadDirectory), Answer::Names));
-            let before = names.len();
+            let count_before_round = names.len();
             for page in join_all(pages).await {
                 match page {
                     Ok(mut page) => names.extend(page.names()?),
@@ -204,7 +204,7 @@ impl Session {
                     Err(error) => return Err(error),
                 }
             }
-            if names.len() > MAX_NAMES || (names.len() == before && !has_ended) {
+            if names.len() > MAX_NAMES || (names.len() == count_before_round && !has_ended) {
                 return Err(Error::Failed(format!("the directory has no end, or more than {MAX_NAMES} entries")));
             }
             pages_in_flight = (pages_in_flight * 2).min(MAX_PAGES_IN_FLIGHT);
@@ -257,19 +257,19 @@ impl Handle {
     /// than it was asked for anywhere in a file.
     async fn read_chunk(&self, offset: u64, length: u64) -> Result<Bytes> {
         let mut data = Bytes::new();
-        while let missing @ 1.. = length - data.len() as u64 {
-            let request = self.request(Call::Read).u64(offset + data.len() as u64).u32(missing as u32);
-            let more = match self.session.channel.call(request, Answer::Data).await {
+        while let missing_bytes @ 1.. = length - data.len() as u64 {
+            let request = self.request(Call::Read).u64(offset + data.len() as u64).u32(missing_bytes as u32);
+            let piece = match self.session.channel.call(request, Answer::Data).await {
                 Err(Error::EndOfFile) => break,
                 response => response?.string()?,
             };
-            if !(1..=missing).contains(&(more.len() as u64)) {
+            if !(1..=missing_bytes).contains(&(piece.len() as u64)) {
                 return Err(Error::Failed(format!(
-                    "the server answered a read of {missing} bytes with {}",
-                    more.len()
+                    "the server answered a read of {missing_bytes} bytes with {}",
+                    piece.len()
                 )));
             }
-            data = if data.is_empty() { more } else { [data, more].concat().into() };
+            data = if data.is_empty() { piece } else { [data, piece].concat().into() };
         }
         Ok(data)
     }
@@ -282,23 +282,23 @@ impl Handle {
     /// Writes `data` with several requests in flight. They reach the server in the order of their offsets.
     pub(super) async fn write(&self, offset: u64, data: &[u8]) -> Result<()> {
         let chunk = self.session.chunk as usize;
-        let write = async {
-            let mut waiting = VecDeque::new();
-            for at in (0..data.len()).step_by(chunk) {
-                let end = data.len().min(at + chunk);
-                let request = self.request(Call::Write).u64(offset + at as u64).string(&data[at..end]);
-                waiting.push_back(self.session.channel.send(request, Answer::Status).await?);
+        let write_chunks = async {
+            let mut pending_answers = VecDeque::new();
+            for start in (0..data.len()).step_by(chunk) {
+                let end = data.len().min(start + chunk);
+                let request = self.request(Call::Write).u64(offset + start as u64).string(&data[start..end]);
+                pending_answers.push_back(self.session.channel.send(request, Answer::Status).await?);
                 // Wait for responses to stay within `IN_FLIGHT` bytes, and for all of them after the last chunk.
-                let most = if end == data.len() { 0 } else { IN_FLIGHT as usize / chunk - 1 };
-                while waiting.len() > most
-                    && let Some(answer) = waiting.pop_front()
+                let max_pending = if end == data.len() { 0 } else { IN_FLIGHT as usize / chunk - 1 };
+                while pending_answers.len() > max_pending
+                    && let Some(answer) = pending_answers.pop_front()
                 {
                     answer.await?;
                 }
             }
             Ok(())
         };
-        match write.await {
+        match write_chunks.await {
             // Version 3 of SFTP has no status for a full disk, so check the free space after a general failure.
             Err(Error::Failed(_)) if self.free_bytes().await.is_ok_and(|free| free < IN_FLIGHT) => Err(Error::NoSpace),
             written => written,

@@ -79,13 +79,17 @@ impl Tree {
         while !level.is_empty() {
             let calls = stream::iter(level.clone())
                 .map(|path| async move { self.run_listed("remove", &path, remove_files).await });
-            let below = calls.buffer_unordered(CONCURRENT_DIRECTORIES).try_concat().await?;
-            levels.push(std::mem::replace(&mut level, below));
+            let next_level = calls.buffer_unordered(CONCURRENT_DIRECTORIES).try_concat().await?;
+            levels.push(std::mem::replace(&mut level, next_level));
         }
         while let Some(level) = levels.pop() {
-            let calls = stream::iter(level).map(|path| async move {
-                self.run_listed("remove", &path, |at| async move { at.session.remove_directory(&at.full).await }).await
-            });
+            let calls =
+                stream::iter(level).map(|path| async move {
+                    self.run_listed("remove", &path, |place| async move {
+                        place.session.remove_directory(&place.full).await
+                    })
+                    .await
+                });
             calls.buffer_unordered(CONCURRENT_DIRECTORIES).try_collect::<()>().await?;
         }
         Ok(())
@@ -94,17 +98,17 @@ impl Tree {
 
 /// Removes the files and links in a directory, and returns its subdirectories. If the path is itself a link, removes
 /// only the link.
-async fn remove_files(at: Place) -> Result<Vec<RelativePath>, Error> {
-    let Place { session, path, full, parents } = &at;
+async fn remove_files(place: Place) -> Result<Vec<RelativePath>, Error> {
+    let Place { session, path, full, parents } = &place;
     parents.forget(full);
-    let Some(there) = if_present(session.lstat(full).await)? else { return Ok(Vec::new()) };
-    if there.is_link() {
+    let Some(path_stat) = if_present(session.lstat(full).await)? else { return Ok(Vec::new()) };
+    if path_stat.is_link() {
         return session.remove_file(full.as_bytes()).await.map(|()| Vec::new());
-    } else if !there.is_directory() {
+    } else if !path_stat.is_directory() {
         return Err(Error::NotADirectory);
-    } else if there.mode & 0o700 != 0o700 {
+    } else if path_stat.mode & 0o700 != 0o700 {
         // The owner needs full access to the directory in order to empty it.
-        if_possible(session.set_stat(full, there.permissions() | 0o700, None).await)?;
+        if_possible(session.set_stat(full, path_stat.permissions() | 0o700, None).await)?;
     }
     let mut directories = Vec::new();
     let mut files = Vec::new();

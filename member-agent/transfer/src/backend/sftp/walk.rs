@@ -43,63 +43,63 @@ struct Contents {
 }
 
 impl View {
-    /// Sends every entry except temporary files to `found`, and returns those temporary files. `single` is the only
-    /// entry, if the root is a file.
+    /// Sends every entry except temporary files to `output`, and returns those temporary files. `single_file` is the
+    /// only entry, if the root is a file.
     pub(super) async fn walk(
         &self,
         tree: &Tree,
-        single: Option<Found>,
-        found: &mpsc::Sender<Found>,
+        single_file: Option<Found>,
+        output: &mpsc::Sender<Found>,
     ) -> Result<Vec<(RelativePath, Tag)>, TransferError> {
         let root = RelativePath::root();
         let mut pass = self.selector.pass();
         let mut settling = Settling::default();
-        let mut open = Vec::new();
-        let mut reading = FuturesUnordered::new();
+        let mut queued_directories = Vec::new();
+        let mut running_reads = FuturesUnordered::new();
         let mut temporaries = Vec::new();
-        let mut contents = match single {
+        let mut contents = match single_file {
             Some(file) if self.selector.skips(file.path.as_str(), false) => Contents::default(),
             Some(file) => Contents { entries: vec![file], ..Contents::default() },
             None => self.read(tree, &root).await?,
         };
-        while !found.is_closed() {
+        while !output.is_closed() {
             // Send the files of the directory that was read last, and queue its subdirectories.
             temporaries.extend(contents.temporaries);
             for entry in contents.entries {
                 if entry.entry.is_directory() {
-                    open.push(entry);
+                    queued_directories.push(entry);
                 } else {
                     settling.saw(&entry.entry);
-                    send(found, pass.offer(entry)?).await;
+                    send(output, pass.offer(entry)?).await;
                 }
             }
 
             // Start reading queued directories, and wait for one. A directory is listed only after it was read.
-            while reading.len() < CONCURRENT_DIRECTORIES
-                && let Some(directory) = open.pop()
+            while running_reads.len() < CONCURRENT_DIRECTORIES
+                && let Some(directory) = queued_directories.pop()
             {
-                reading.push(async move { (self.read(tree, &directory.path).await, directory) });
+                running_reads.push(async move { (self.read(tree, &directory.path).await, directory) });
             }
-            let Some((read, directory)) = reading.next().await else { break };
+            let Some((read_result, directory)) = running_reads.next().await else { break };
             contents = Contents::default();
-            match read {
-                Ok(read) => {
-                    contents = read;
-                    send(found, pass.offer(directory)?).await;
+            match read_result {
+                Ok(directory_contents) => {
+                    contents = directory_contents;
+                    send(output, pass.offer(directory)?).await;
                 }
                 Err(TransferError::NotFound { .. }) => {}
                 Err(TransferError::Denied { .. }) if self.skips_unsupported || self.reports_unreadable => {
                     if self.record_unreadable(&directory.path) {
-                        send(found, pass.keep(directory)?).await;
+                        send(output, pass.keep(directory)?).await;
                     }
                 }
                 Err(error) => return Err(error),
             }
         }
-        drop(reading);
+        drop(running_reads);
         // Check the root again, so that a tree that was moved away during the walk is reported as missing instead of as
         // smaller.
-        tree.run("list", &root, |at| async move { at.stat().await }).await?;
+        tree.run("list", &root, |place| async move { place.stat().await }).await?;
         if self.settles {
             settling.wait().await;
         }
@@ -108,37 +108,39 @@ impl View {
 
     /// Lists one directory, keeping temporary files apart from the other entries.
     async fn read(&self, tree: &Tree, directory: &RelativePath) -> Result<Contents, TransferError> {
-        let names =
-            tree.run_listed("list", directory, |at| async move { at.session.read_directory(&at.full).await }).await?;
-        let below =
+        let names = tree
+            .run_listed("list", directory, |place| async move { place.session.read_directory(&place.full).await })
+            .await?;
+        let child_path =
             |name: &dyn Display| if directory.is_root() { name.to_string() } else { format!("{directory}/{name}") };
         let mut contents = Contents::default();
-        let mut others = Vec::new();
+        let mut paths_to_look_up = Vec::new();
         for (name, stat) in names {
-            let text = below(&String::from_utf8_lossy(&name));
-            if self.selector.skips(&text, stat.is_directory()) {
+            let path_text = child_path(&String::from_utf8_lossy(&name));
+            if self.selector.skips(&path_text, stat.is_directory()) {
                 continue;
             }
             match str::from_utf8(&name).map(|name| directory.join(name)) {
                 Err(_) => {
-                    self.unsupported(tree, &below(&name.escape_ascii()), skipped::not_utf8(stat.is_directory()))?
+                    self.unsupported(tree, &child_path(&name.escape_ascii()), skipped::not_utf8(stat.is_directory()))?
                 }
-                Ok(Err(error)) => self.unsupported(tree, &text, error)?,
+                Ok(Err(error)) => self.unsupported(tree, &path_text, error)?,
                 Ok(Ok(path)) if !stat.is_directory() && path.name().is_some_and(is_temporary) => {
                     contents.temporaries.push((path, tag_of(stat)));
                 }
                 Ok(Ok(path)) => match describe(path.clone(), stat) {
                     Ok(found) => contents.entries.push(found),
-                    Err(_) => others.push(path),
+                    Err(_) => paths_to_look_up.push(path),
                 },
             }
         }
         // Links, and entries that the server lists without their attributes, need a lookup each.
-        let look_up =
-            |path| async move { (tree.run_listed("list", &path, |at| async move { at.describe().await }).await, path) };
-        let mut others = stream::iter(others).map(look_up).buffer_unordered(CONCURRENT_ENTRIES);
-        while let Some((described, path)) = others.next().await {
-            match described {
+        let look_up = |path| async move {
+            (tree.run_listed("list", &path, |place| async move { place.describe().await }).await, path)
+        };
+        let mut lookups = stream::iter(paths_to_look_up).map(look_up).buffer_unordered(CONCURRENT_ENTRIES);
+        while let Some((lookup, path)) = lookups.next().await {
+            match lookup {
                 Ok(Found { entry: Entry::Symlink { target }, .. })
                     if !self.keeps_links
                         && let Err(why) = check_link(&path, &target) =>

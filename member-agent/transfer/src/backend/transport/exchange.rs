@@ -123,14 +123,15 @@ impl Connection {
         }
         let http = self.http.clone();
         let request = request.map(|body| watchdog.body(body));
-        let exchange = Box::pin(async move {
+        let watched_exchange = Box::pin(async move {
             tokio::select! {
                 answer = exchange(&http, request, expected, &watchdog) => answer,
                 () = watchdog.stalled(limit) => Err(TransportError::Stalled),
             }
         });
-        let done = if changes_store { self.calls.finish(exchange).await } else { Some(exchange.await) };
-        done.ok_or(TransferError::Cancelled { op })?.map_err(|broken| match broken {
+        let outcome =
+            if changes_store { self.calls.finish(watched_exchange).await } else { Some(watched_exchange.await) };
+        outcome.ok_or(TransferError::Cancelled { op })?.map_err(|failure| match failure {
             TransportError::TooLong => self.malformed(op, path, TOO_LONG),
             TransportError::Stalled => timed_out(op, &self.backend, limit),
             TransportError::Http(error) => {
@@ -162,20 +163,19 @@ async fn exchange(
     let mut response = http.execute(request.try_into()?).await?;
     let status = response.status();
     let headers = std::mem::take(response.headers_mut());
-    let max = match expected {
-        _ if !status.is_success() => MAX_ERROR,
-        Expected::Stream(length)
-            if status == StatusCode::PARTIAL_CONTENT && response.content_length() == Some(length) =>
-        {
-            return Ok(Reply { status, headers, body: Bytes::new(), unread: Some(Box::new(response)) });
-        }
-        Expected::AtMost(length) | Expected::Stream(length) => length,
-    };
+    if let Expected::Stream(length) = expected
+        && status == StatusCode::PARTIAL_CONTENT
+        && response.content_length() == Some(length)
+    {
+        return Ok(Reply { status, headers, body: Bytes::new(), unread: Some(Box::new(response)) });
+    }
+    let (Expected::AtMost(expected_bytes) | Expected::Stream(expected_bytes)) = expected;
+    let max_bytes = if status.is_success() { expected_bytes } else { MAX_ERROR };
     // Read into one buffer; collecting frames first would double the memory.
-    let reserved = response.content_length().unwrap_or(0).min(MAX_RESERVED).min(max);
-    let mut body = BytesMut::with_capacity(usize::try_from(reserved).unwrap_or(0));
+    let reserved_bytes = response.content_length().unwrap_or(0).min(MAX_RESERVED).min(max_bytes);
+    let mut body = BytesMut::with_capacity(usize::try_from(reserved_bytes).unwrap_or(0));
     while let Some(frame) = response.chunk().await? {
-        if body.len() as u64 + frame.len() as u64 > max {
+        if body.len() as u64 + frame.len() as u64 > max_bytes {
             return Err(TransportError::TooLong);
         }
         body.extend_from_slice(&frame);

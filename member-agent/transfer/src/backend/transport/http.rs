@@ -108,14 +108,15 @@ where
     loop {
         let began = tokio::time::Instant::now();
         let error = match request().await {
-            Ok(done) => {
+            Ok(answer) => {
                 signals::send(Signal::Answered(began.elapsed()));
-                return Ok(done);
+                return Ok(answer);
             }
             Err(error) => error,
         };
-        let tries = if error.is_throttled() { THROTTLED_TRIES } else { TRIES };
-        if !error.is_transient() || matches!(error, TransferError::Changed { .. }) || tried >= tries {
+        let max_tries = if error.is_throttled() { THROTTLED_TRIES } else { TRIES };
+        let is_retryable = error.is_transient() && !matches!(error, TransferError::Changed { .. });
+        if !is_retryable || tried >= max_tries {
             // "Not found" is a normal answer, so its latency still counts for flow control.
             if matches!(error, TransferError::NotFound { .. }) {
                 signals::send(Signal::Answered(began.elapsed()));
