@@ -98,6 +98,23 @@ pub fn copy_between(
     .boxed()
 }
 
+/// Starts the journal entry of a check afresh, unless it is about the same copy and version.
+fn start_or_continue_check(job: &CopyJob, ctx: &CopyContext, target_uri: &str) -> Result<(), TransferError> {
+    // One operation may check several copies. The journal entry therefore names the server too, so that a repair
+    // skips only files that were read from this same copy.
+    let checked_copy = format!("{target_uri} {}", job.server());
+    let is_same_check = ctx
+        .journal
+        .job(&job.id)?
+        .is_some_and(|(recorded_target, root, _)| recorded_target == checked_copy && root == job.source_root);
+    if !is_same_check {
+        let keep_job = false;
+        ctx.journal.forget(&job.id, keep_job)?;
+        ctx.journal.start(&job.id, &checked_copy, job.source_root)?;
+    }
+    Ok(())
+}
+
 /// Brings the job's journal in line with the state of its target, and then runs a pass unless the copy is complete.
 async fn run(
     mut job: CopyJob,
@@ -112,29 +129,20 @@ async fn run(
     let failed_job = if job.mode.is_in_place() { None } else { ctx.journal.kept_at(&target_uri)? };
     // A dry run only plans, so it skips the steps below that start or resume the job.
     if job.dry_run {
-        let nothing_there = job.mode == Mode::Create && failed_job.is_none();
+        let is_target_absent = job.mode == Mode::Create && failed_job.is_none();
         // Plan with the failed job's records, so that the files which it has written count as done.
         job.id = failed_job.unwrap_or(job.id);
         let _listings = listings::RemovedOnDrop { journal: ctx.journal.clone(), job: job.id.clone() };
-        return pipeline::run(Run::new(job, ctx, sources, target, buffered), nothing_there).await;
+        return pipeline::run(Run::new(job, ctx, sources, target, buffered), is_target_absent).await;
     }
     if job.mode == Mode::Check {
-        // One operation may check several copies. The journal entry therefore names the server too, so that a repair
-        // skips only files that were read from this same copy.
-        let checked = format!("{target_uri} {}", job.server());
-        if ctx
-            .journal
-            .job(&job.id)?
-            .is_none_or(|(recorded_target, root, _)| recorded_target != checked || root != job.source_root)
-        {
-            ctx.journal.forget(&job.id, false)?;
-            ctx.journal.start(&job.id, &checked, job.source_root)?;
-        }
+        start_or_continue_check(&job, &ctx, &target_uri)?;
     }
     // A mirror or a check works on a target that is in use. It has no final commit, and so no stage to resume from.
     if job.mode.is_in_place() {
         target.wait_for_pending_calls().await?;
-        return pipeline::run(Run::new(job, ctx, sources, target, buffered), false).await;
+        let is_target_absent = false;
+        return pipeline::run(Run::new(job, ctx, sources, target, buffered), is_target_absent).await;
     }
     // This call also waits for writes that an abandoned run in this process has left unfinished.
     let state = target.target_state().await?;
@@ -148,14 +156,14 @@ async fn run(
         }
     }
     // Refuse to start a new copy into a local folder that is a mount point.
-    let recorded = ctx.journal.job(&job.id)?;
+    let journal_entry = ctx.journal.job(&job.id)?;
     let folder = target.as_any().and_then(|target| target.downcast_ref::<LocalBackend>());
-    if let Some(folder) = folder.filter(|_| recorded.is_none()) {
+    if let Some(folder) = folder.filter(|_| journal_entry.is_none()) {
         folder.refuse_mount_point().await?;
     }
 
     // Continue from the stage that the journal and the target show.
-    match resume::decide(&job, recorded, state)? {
+    match resume::decide(&job, journal_entry, state)? {
         Resume::Done(report) => return Ok(*report),
         Resume::Committed(report, json) => {
             ctx.journal.set_stage(&job.id, &Stage::Done(json))?;

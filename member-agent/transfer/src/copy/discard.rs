@@ -58,11 +58,11 @@ async fn run(job: &str, target: &Location, journal: &Journal, is_shared: bool) -
     for upload in journal.uploads(job)? {
         backend.abort(&upload.path, &upload.upload).await?;
     }
-    let is_mixed = is_shared && state == TargetState::Partial;
-    let own_files = if is_mixed { own_files_among_others(job, &backend, journal).await? } else { None };
+    let may_have_foreign_files = is_shared && state == TargetState::Partial;
+    let own_files = if may_have_foreign_files { own_files_among_others(job, &backend, journal).await? } else { None };
     match own_files {
-        Some(own) => {
-            let removals = stream::iter(own).map(|path| {
+        Some(own_paths) => {
+            let removals = stream::iter(own_paths).map(|path| {
                 let backend = backend.clone();
                 async move { backend.remove(&path).await }
             });
@@ -113,25 +113,25 @@ async fn own_files_among_others(
     journal: &Journal,
 ) -> Result<Option<Vec<RelativePath>>, TransferError> {
     let mount = OpenMount { path: RelativePath::root(), backend: backend.clone() };
-    let at_target = Listing::of(&listing_file(journal, job, "target"), &[mount], Detail::Tags).await?;
+    let target_listing = Listing::of(&listing_file(journal, job, "target"), &[mount], Detail::Tags).await?;
     let job = job.to_owned();
     let journal = journal.clone();
     blocking(move || {
-        let mut rows = Rows::of(&at_target);
-        let mut own = Vec::new();
+        let mut rows = Rows::of(&target_listing);
+        let mut own_paths = Vec::new();
         // Entries that the listing could only report, not list, count as other people's.
-        let mut has_others = at_target.has_report()?;
+        let mut has_others = target_listing.has_report()?;
         while let Some(row) = rows.next()? {
             if row.entry.is_directory() {
                 continue;
             }
             if journal.has_intent(&job, &row.path)? || journal.done_file(&job, &row.path)?.is_some() {
-                own.push(row.path);
+                own_paths.push(row.path);
             } else if raw_keys::marked_directory(&row.path).is_none() {
                 has_others = true;
             }
         }
-        Ok(has_others.then_some(own))
+        Ok(has_others.then_some(own_paths))
     })
     .await
 }

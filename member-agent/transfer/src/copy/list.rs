@@ -35,9 +35,9 @@ pub(super) struct Listings {
     pub(super) duration: Duration,
 }
 
-/// Lists the source and the target, and passes entries to `feed` as they are found. `is_absent` says that the target is
-/// known not to exist.
-pub(super) async fn list(run: &Run, is_absent: bool, feed: Feed) -> Result<Listings, TransferError> {
+/// Lists the source and the target, and passes entries to `feed` as they are found. `is_target_absent` says that the
+/// target is known not to exist.
+pub(super) async fn list(run: &Run, is_target_absent: bool, feed: Feed) -> Result<Listings, TransferError> {
     let Run { job, ctx, sources, target, .. } = run;
     let began = Instant::now();
     verbatim::allow(run);
@@ -47,19 +47,27 @@ pub(super) async fn list(run: &Run, is_absent: bool, feed: Feed) -> Result<Listi
     // List only the changed paths if they are known, and otherwise everything.
     let changes = Box::pin(ends::list_changes(job, ctx, sources, target, last.as_ref())).await?;
     let is_partial = changes.is_some();
-    let (listing, mut at_target) = match changes {
+    let (source_listing, mut target_listing) = match changes {
         Some(listings) => listings,
-        None => Box::pin(list_in_full(run, is_absent, last.as_ref(), feed)).await?,
+        None => Box::pin(list_in_full(run, is_target_absent, last.as_ref(), feed)).await?,
     };
     // If the version turns out to have raw keys, list the target again to include its raw keys too.
-    if Box::pin(version_keys::select(run, &listing)).await? {
-        at_target = ends::list_target(target, run.file("third"), None).await?;
+    if Box::pin(version_keys::select(run, &source_listing)).await? {
+        target_listing = ends::list_target(target, run.file("third"), None).await?;
     }
-    let (tables, at_target) =
-        Box::pin(live_tables::settle(job, ctx, (sources, &listing), (target, at_target), is_partial)).await?;
+    let (tables, target_listing) =
+        Box::pin(live_tables::settle(job, ctx, (sources, &source_listing), (target, target_listing), is_partial))
+            .await?;
 
     let last_pass = last.map(|last| last.manifests);
-    Ok(Listings { source: listing, target: at_target, tables, last_pass, is_partial, duration: began.elapsed() })
+    Ok(Listings {
+        source: source_listing,
+        target: target_listing,
+        tables,
+        last_pass,
+        is_partial,
+        duration: began.elapsed(),
+    })
 }
 
 /// Takes the listings that the mirror's previous pass has kept, on a blocking thread. Returns `None` if none are
@@ -75,21 +83,21 @@ async fn take_last_pass(run: &Run) -> Result<Option<LastPass>, TransferError> {
 /// `last` pass has kept are brought up to date.
 async fn list_in_full(
     run: &Run,
-    is_absent: bool,
+    is_target_absent: bool,
     last: Option<&LastPass>,
     feed: Feed,
 ) -> Result<(Listing, Listing), TransferError> {
     let Run { job, ctx, sources, target, flow, .. } = run;
     let Feed { source: source_feed, target: target_feed } = feed;
-    let of_source = async move {
+    let list_source = async move {
         let on_page = move |listing: &Listing, rows: Vec<Listed>| {
             source_feed.offer(listing, rows);
             ControlFlow::Continue(())
         };
         ends::list_source(job, ctx, sources, "source", last.map(|last| last.source.clone()), &on_page).await
     };
-    let of_target = async move {
-        let listing = if is_absent {
+    let list_target = async move {
+        let listing = if is_target_absent {
             Listing::create(&run.file("target"))?
         } else {
             ends::list_target(target, run.file("before"), last.map(|last| last.target.clone())).await?
@@ -99,8 +107,8 @@ async fn list_in_full(
         Ok(listing)
     };
     let (source, target, ()) = tokio::try_join!(
-        flow.observe(Step::Source, Box::pin(of_source)),
-        flow.observe(Step::Target, Box::pin(of_target)),
+        flow.observe(Step::Source, Box::pin(list_source)),
+        flow.observe(Step::Target, Box::pin(list_target)),
         async {
             ask_for_top_modes(run).await;
             Ok(())

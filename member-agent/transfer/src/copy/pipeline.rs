@@ -68,24 +68,25 @@ async fn check_ownership(run: &Run) -> Result<(Ownership, Option<Listings>), Tra
     Ok((ownership, listings))
 }
 
-/// Runs the stages that need the complete listings. `ahead` records the files that were written during the listing.
+/// Runs the stages that need the complete listings. `ahead_steps` records the files that were written during the
+/// listing.
 async fn after_listing(
     run: &Run,
     ownership: &mut Ownership,
     Listings { source, target, tables, last_pass, is_partial, duration }: Listings,
-    ahead: Option<Steps>,
-    earlier: &Changes,
+    ahead_steps: Option<Steps>,
+    earlier_changes: &Changes,
 ) -> Result<CopyReport, TransferError> {
     let totals = source.sums()?;
     run.meter.listed(totals);
     if run.ctx.max_size.is_some_and(|max| totals.bytes > max) {
         return Err(TransferError::TooLarge { bytes: totals.bytes });
     }
-    let has_begun = ahead.is_some();
-    if !has_begun {
+    let has_written_ahead = ahead_steps.is_some();
+    if !has_written_ahead {
         run.flow.prepare(totals.bytes / totals.files.max(1));
     }
-    let steps = ahead.map_or_else(|| Steps::create(&run.file("steps")), Ok)?;
+    let steps = ahead_steps.map_or_else(|| Steps::create(&run.file("steps")), Ok)?;
     let pass = Pass::new(run, source, target, tables, steps)?;
 
     // Plan. A dry run ends here, and so does a pass that would exceed a limit.
@@ -99,17 +100,17 @@ async fn after_listing(
 
     // Claim the target, and carry out the plan.
     let permit = ownership.claim(plan.intent).await?;
-    let apply = |writer| write_and_remove(run, writer, permit, plan, has_begun);
+    let apply = |writer| write_and_remove(run, writer, permit, plan, has_written_ahead);
     let applied = Writer::run(run, &pass, None, apply).await?;
     if run.job.mode == Mode::Check {
         return Ok(CopyReport { times, ..Box::pin(record::check(&pass, applied.changes)).await? });
     }
 
     // Verify the target, and record the result.
-    let has_steps = has_begun || applied.has_written || applied.has_removals;
+    let has_steps = has_written_ahead || applied.has_written || applied.has_removals;
     let is_complete = !applied.has_failures && applied.stopped_by.is_none();
     let proof = Box::pin(prove::prove(&pass, last_pass, has_steps, is_complete)).await?;
-    Ok(CopyReport { times, ..Box::pin(record::record(&pass, last_pass, applied, proof, earlier)).await? })
+    Ok(CopyReport { times, ..Box::pin(record::record(&pass, last_pass, applied, proof, earlier_changes)).await? })
 }
 
 /// Converts the time taken to compare both ends into the report's form, rounded up to seconds. A cutover uses it to set
@@ -121,31 +122,32 @@ fn pass_times(comparing: Duration) -> PassTimes {
 /// Runs the stages that change the target: first the writes, then the removals, so that an interrupted pass has lost
 /// nothing.
 ///
-/// `has_begun` says that files were already written during the listing.
+/// `has_written_ahead` says that files were already written during the listing.
 async fn write_and_remove(
     run: &Run,
     writer: Arc<Writer>,
     permit: &Permit,
     plan: Plan,
-    has_begun: bool,
+    has_written_ahead: bool,
 ) -> Result<Applied, TransferError> {
     let pass = &writer.pass;
     let job = &pass.job;
-    let commits = Box::pin(write::write(&writer, permit, &plan, (!has_begun).then_some(&run.top_modes))).await?;
+    let commits =
+        Box::pin(write::write(&writer, permit, &plan, (!has_written_ahead).then_some(&run.top_modes))).await?;
     let restores = Box::pin(archived::restore(pass, &run.ctx.restored)).await?;
     let has_written = pass.steps.writes.has_more_than(0)?;
     // Count both the late removals (`false`) and the early ones (`true`), which clear the way for writes.
     let has_removals = pass.steps.has_removals(false)? || pass.steps.has_removals(true)?;
-    let mut files = pass.blocking(|pass| pass.listing.store_report(&pass.blocks)).await?;
-    write::check_vanished(pass, files.count(FileReason::Vanished)).await?;
+    let mut file_report = pass.blocking(|pass| pass.listing.store_report(&pass.blocks)).await?;
+    write::check_vanished(pass, file_report.count(FileReason::Vanished)).await?;
 
     // A planned rename whose contents turned out to differ is an addition plus a removal, which may take the pass over
     // its limit on removals.
     let wrong_pairs = pass.steps.wrong_pairs()?;
-    let mut planned = plan.changes;
-    planned.removed += wrong_pairs;
-    planned.added += wrong_pairs;
-    let stopped_by = plan::breaks_rules(job, &planned).then_some(Limit::DeletionsAfterCopying);
+    let mut planned_changes = plan.changes;
+    planned_changes.removed += wrong_pairs;
+    planned_changes.added += wrong_pairs;
+    let stopped_by = plan::breaks_rules(job, &planned_changes).then_some(Limit::DeletionsAfterCopying);
     if stopped_by.is_some() {
         // The old files stay, so do not write the markers (such as `_SUCCESS`) that would declare their directories
         // complete.
@@ -153,21 +155,22 @@ async fn write_and_remove(
     } else {
         // Remove nothing if a file has failed. The failed file may be a renamed one, whose only copy is under the old
         // name.
-        if files.failed > 0 && job.mode.rules().is_some() {
-            let held = pass.steps.hold_back(false)?;
-            pass.tally().held_back += held;
+        if file_report.failed > 0 && job.mode.rules().is_some() {
+            let held_count = pass.steps.hold_back(false)?;
+            pass.tally().held_back += held_count;
         } else {
             commits.wait_for_readers().await;
         }
         // Do the late removals, and then write the markers that had to wait for them.
-        Box::pin(remove::remove(pass, permit, false)).await?;
+        let early = false;
+        Box::pin(remove::remove(pass, permit, early)).await?;
         if !pass.tables.is_empty() {
             Box::pin(commits::write(&writer, &commits.late_markers)).await?;
-            files = pass.blocking(|pass| pass.listing.store_report(&pass.blocks)).await?;
+            file_report = pass.blocking(|pass| pass.listing.store_report(&pass.blocks)).await?;
         }
     }
-    let changes = changes_made(pass, planned, stopped_by);
-    Ok(Applied { changes, restores, stopped_by, has_written, has_removals, has_failures: files.failed > 0 })
+    let changes = changes_made(pass, planned_changes, stopped_by);
+    Ok(Applied { changes, restores, stopped_by, has_written, has_removals, has_failures: file_report.failed > 0 })
 }
 
 /// Returns the changes to report for a pass: the counts of what it did, plus the counts that only the plan knows, plus

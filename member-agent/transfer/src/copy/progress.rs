@@ -206,11 +206,11 @@ impl Meter {
             progress.files_done += files;
             progress.bytes_done += bytes;
             if let Some((rate, weight)) = rate {
-                let old = progress.bytes_per_second;
-                progress.bytes_per_second = if old > 0.0 { old + (rate - old) * weight } else { rate };
-                let left = progress.bytes_total.saturating_sub(progress.bytes_done) as f64;
-                let is_known = progress.bytes_per_second > 1.0 && progress.files_total > 0;
-                progress.eta_seconds = is_known.then(|| left / progress.bytes_per_second);
+                let old_rate = progress.bytes_per_second;
+                progress.bytes_per_second = if old_rate > 0.0 { old_rate + (rate - old_rate) * weight } else { rate };
+                let remaining_bytes = progress.bytes_total.saturating_sub(progress.bytes_done) as f64;
+                let can_estimate = progress.bytes_per_second > 1.0 && progress.files_total > 0;
+                progress.eta_seconds = can_estimate.then(|| remaining_bytes / progress.bytes_per_second);
             }
         });
     }

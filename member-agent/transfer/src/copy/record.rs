@@ -61,13 +61,13 @@ pub(super) async fn check(pass: &Arc<Pass>, changes: Changes) -> Result<CopyRepo
 }
 
 /// Ends a verified pass: sets object locks, completes the report, commits, and keeps the listings for the next pass.
-/// The report includes the `earlier` work of interrupted runs.
+/// The report includes the `earlier_changes` of interrupted runs.
 pub(super) async fn record(
     pass: &Arc<Pass>,
     last_pass: Option<Manifests>,
     Applied { changes, restores, stopped_by, has_written, .. }: Applied,
     Proof { at_target, verified, account }: Proof,
-    earlier: &Changes,
+    earlier_changes: &Changes,
 ) -> Result<CopyReport, TransferError> {
     let job = &pass.job;
     let manifest = Some((verified.manifest, verified.listed_root));
@@ -80,11 +80,11 @@ pub(super) async fn record(
 
     // Include the work of interrupted runs.
     if stopped_by.is_none() {
-        report.changes.add_earlier_runs(earlier);
+        report.changes.add_earlier_runs(earlier_changes);
     }
     // Count the entries by class only now, because an object whose lock cannot be set counts as failed.
-    let listed = at_target.clone();
-    report = pass.blocking(move |pass| account::finish(pass, &listed, account, report)).await?;
+    let target_listing = at_target.clone();
+    report = pass.blocking(move |pass| account::finish(pass, &target_listing, account, report)).await?;
     if job.names_changes {
         report.files = pass.blocking(|pass| pass.listing.store_report_with_changes(&pass.blocks)).await?;
     }
@@ -98,9 +98,9 @@ pub(super) async fn record(
     pass.journal.forget_work(&job.id)?;
     let manifests = Manifests { root: report.root, listed: verified.listed_root };
     let is_complete = report.is_complete();
-    let keep =
+    let keep_listings =
         move |pass: &Pass| last_pass::keep(pass, last_pass, &at_target, manifests, &verified.unsettled, is_complete);
-    warn_unless_kept(pass.blocking(keep).await);
+    warn_unless_kept(pass.blocking(keep_listings).await);
     Ok(report)
 }
 
@@ -120,10 +120,10 @@ fn warn_unless_kept(kept: Result<(), TransferError>) {
 /// Also sets `has_rewrites` if the pass wrote a file with the path, size and time of a kept file but other contents.
 async fn check_kept(pass: &Pass, root: Option<Root>, report: &mut CopyReport) -> Result<(), TransferError> {
     let (job, Some((keeper, root))) = (&pass.job, pass.keeper.as_ref().zip(root)) else { return Ok(()) };
-    let stored = keeper.list().await?;
-    report.inventory = Some(keeper.inventory(&*pass.target, &stored, root, job.mode == Mode::Check).await?);
-    let Mode::Mirror { previous: Some(previous), .. } = job.mode else { return Ok(()) };
-    let Some(path) = keeper.first_rewritten(&stored, root, previous).await? else { return Ok(()) };
+    let area_listing = keeper.list().await?;
+    report.inventory = Some(keeper.inventory(&*pass.target, &area_listing, root, job.mode == Mode::Check).await?);
+    let Mode::Mirror { previous: Some(previous_root), .. } = job.mode else { return Ok(()) };
+    let Some(path) = keeper.first_rewritten(&area_listing, root, previous_root).await? else { return Ok(()) };
     report.has_rewrites = true;
     let Some((version, file)) = job.source_root.zip(RelativePath::parse(&path).ok()) else { return Ok(()) };
     // Fail if the copied version has no digest for this file. The hub would record the copy under that version's
@@ -152,16 +152,16 @@ fn report(
         None => TreeBuilder::new(|_, bytes: Vec<u8>| pass.blocks.put(&bytes).map(drop)).finish().map_err(built)?,
     };
     let meter = &pass.meter;
-    let foreign = pass.listing.reported_as(FileReason::Foreign, NAMED_PATHS as u32)?;
-    let in_tables = foreign.iter().filter(|file| file.message == foreign_in_tables::STAYS);
+    let foreign_files = pass.listing.reported_as(FileReason::Foreign, NAMED_PATHS as u32)?;
+    let foreign_table_files = foreign_files.iter().filter(|file| file.message == foreign_in_tables::STAYS);
     let reason = if pass.job.mode.reports_lost() { FileReason::Lost } else { FileReason::Different };
-    let different = pass.listing.reported_as(reason, NAMED_PATHS as u32)?;
+    let different_files = pass.listing.reported_as(reason, NAMED_PATHS as u32)?;
     let tables = pass.listing.tables()?;
-    let iceberg = tables.iter().filter(|(_, format)| format == ICEBERG).take(NAMED_PATHS);
+    let iceberg_tables = tables.iter().filter(|(_, format)| format == ICEBERG).take(NAMED_PATHS);
     Ok(CopyReport {
         has_metadata: pass.listing.has_metadata()?,
-        foreign_in_tables: in_tables.map(|file| file.path.clone()).collect(),
-        iceberg_tables: iceberg
+        foreign_in_tables: foreign_table_files.map(|file| file.path.clone()).collect(),
+        iceberg_tables: iceberg_tables
             .map(|(path, _)| if path.is_root() { ".".to_owned() } else { path.to_string() })
             .collect(),
         root,
@@ -182,8 +182,8 @@ fn report(
         restores: Restores::default(),
         stopped_by,
         files: pass.listing.store_report(&pass.blocks)?,
-        foreign: foreign.into_iter().map(|file| file.path).collect(),
-        different: different.into_iter().map(|file| file.path).collect(),
+        foreign: foreign_files.into_iter().map(|file| file.path).collect(),
+        different: different_files.into_iter().map(|file| file.path).collect(),
         inventory: None,
     })
 }

@@ -35,30 +35,31 @@ pub(super) async fn remove(pass: &Arc<Pass>, permit: &Permit, early: bool) -> Re
     // Remove special files and other entries without a row in the listing first, so that their directories become
     // empty.
     Box::pin(remove_unlisted(pass, early)).await?;
-    let mut before = None;
+    let mut cursor = None;
     loop {
-        let page = pass.steps.removals(early, before.as_ref())?;
-        let Some(last) = page.last() else { return Ok(()) };
-        before = Some(last.path.clone());
-        let mut files = Vec::new();
+        let page = pass.steps.removals(early, cursor.as_ref())?;
+        let Some(last_removal) = page.last() else { return Ok(()) };
+        cursor = Some(last_removal.path.clone());
+        let mut file_removals = Vec::new();
         let mut directories = Vec::new();
         for PlannedRemoval { path, is_renamed } in page {
             let Some(target_row) = pass.at_target.get(&path)? else { continue };
             if target_row.entry.is_directory() {
                 directories.push(target_row)
             } else {
-                files.push(remove_one(pass, target_row, is_renamed))
+                file_removals.push(remove_one(pass, target_row, is_renamed))
             }
         }
         // Remove the files concurrently, and journal their count, so that it is reported even after an interruption.
         let removed_before = pass.tally().removed;
-        let mut gone: Vec<_> = stream::iter(files).buffer_unordered(pass.job.streams).try_collect().await?;
+        let mut removed_paths: Vec<_> =
+            stream::iter(file_removals).buffer_unordered(pass.job.streams).try_collect().await?;
         let work = Changes { removed: pass.tally().removed - removed_before, ..Changes::default() };
         pass.journal.add_work(&pass.job.id, &pass.job.operation, &work)?;
         for target_row in directories {
-            gone.push(remove_one(pass, target_row, false).await?);
+            removed_paths.push(remove_one(pass, target_row, false).await?);
         }
-        forget(pass, gone.into_iter().flatten().collect()).await?;
+        forget(pass, removed_paths.into_iter().flatten().collect()).await?;
     }
 }
 
@@ -101,17 +102,17 @@ pub(super) async fn take_back_outdated(pass: &Arc<Pass>, _: &Permit) -> Result<(
         if page.is_empty() {
             return Ok(());
         }
-        let mut unwanted = Vec::new();
+        let mut unwanted_paths = Vec::new();
         for path in &page {
             pass.steps.hand_back(path)?;
             // Remove the file only if the source no longer has it. Otherwise the planned write replaces it.
             if pass.steps.writes.get(path)?.is_none_or(|row| row.entry.is_directory()) {
-                unwanted.push(path.clone());
+                unwanted_paths.push(path.clone());
             }
         }
-        let removals: Vec<_> = unwanted.iter().map(|path| pass.target.remove_file(path)).collect();
+        let removals: Vec<_> = unwanted_paths.iter().map(|path| pass.target.remove_file(path)).collect();
         stream::iter(removals).buffer_unordered(pass.job.streams).try_collect::<()>().await?;
-        forget(pass, unwanted).await?;
+        forget(pass, unwanted_paths).await?;
         let mut tally = pass.tally();
         tally.added = tally.added.saturating_sub(page.len() as u64);
     }
@@ -176,10 +177,12 @@ fn commit_waves(pass: &Pass, which: Which) -> Result<Waves, TransferError> {
     let mut commits = Vec::new();
     let mut hudi_state_files = Vec::new();
     for_files(pass, which == Which::Early, |target_row| {
+        if which == Which::Foreign && pass.steps.owner(&target_row.path)? != Owner::Other {
+            return Ok(());
+        }
         match pass.tables.commit(&target_row) {
-            _ if which == Which::Foreign && pass.steps.owner(&target_row.path)? != Owner::Other => {}
             Some(commit) => commits.push((target_row.path, commit)),
-            None if [".requested", ".inflight"].iter().any(|end| target_row.path.as_str().ends_with(end)) => {
+            None if [".requested", ".inflight"].iter().any(|suffix| target_row.path.as_str().ends_with(suffix)) => {
                 hudi_state_files.push(target_row.path);
             }
             None => {}
@@ -187,27 +190,27 @@ fn commit_waves(pass: &Pass, which: Which) -> Result<Waves, TransferError> {
         Ok(())
     })?;
     // For each table that loses a log file, find the newest version that the source still has.
-    let mut newest = HashMap::new();
+    let mut newest_versions = HashMap::new();
     for (path, commit) in commits.iter().filter(|(_, commit)| matches!(commit.role, Role::Log(_))) {
-        if !newest.contains_key(&commit.table) {
+        if !newest_versions.contains_key(&commit.table) {
             let mut version = None;
             for_rows_below(&pass.listing, path.parent().as_slice(), |row| {
-                let kept = pass.tables.commit(&row).filter(|other| other.table == commit.table);
-                version = version.max(kept.and_then(|commit| commit.role.version()));
+                let source_commit = pass.tables.commit(&row).filter(|other| other.table == commit.table);
+                version = version.max(source_commit.and_then(|commit| commit.role.version()));
                 Ok(())
             })?;
-            newest.insert(commit.table.clone(), version);
+            newest_versions.insert(commit.table.clone(), version);
         }
     }
-    let newest = |table: &RelativePath| newest.get(table).copied().flatten();
+    let newest_version_of = |table: &RelativePath| newest_versions.get(table).copied().flatten();
     // Readers of Hudi treat an instant that has only its `.requested` and `.inflight` files as unfinished, and skip its
     // data. These files are therefore removed before the completed commit.
-    let archived = commits
+    let archived_commits = commits
         .iter()
-        .filter(|(_, commit)| commit.format.name == HUDI && commit.role.version() < newest(&commit.table));
-    let archived: HashSet<_> = archived.map(|(path, _)| hudi_request(path)).collect();
-    hudi_state_files.retain(|path| archived.contains(&hudi_request(path)));
-    Ok([vec![hudi_state_files], order::to_remove(commits, |commit| newest(&commit.table))].concat())
+        .filter(|(_, commit)| commit.format.name == HUDI && commit.role.version() < newest_version_of(&commit.table));
+    let archived_requests: HashSet<_> = archived_commits.map(|(path, _)| hudi_request(path)).collect();
+    hudi_state_files.retain(|path| archived_requests.contains(&hudi_request(path)));
+    Ok([vec![hudi_state_files], order::to_remove(commits, |commit| newest_version_of(&commit.table))].concat())
 }
 
 /// Removes the tables' commit files among the removals that `which` selects. If the target refuses to remove a commit,
@@ -348,7 +351,7 @@ pub(super) async fn is_as_written(pass: &Arc<Pass>, target_row: &Listed) -> Resu
     if journal.has_intent(&job.id, &target_row.path)? {
         return Ok(true);
     }
-    let compared = match (&done.entry, &target_row.entry) {
+    let comparison = match (&done.entry, &target_row.entry) {
         (Entry::File(file), Entry::File(found)) if file.size == found.size => pass
             .digest_at(target, &target_row.path, &target_row.tag, file.size)
             .await
@@ -356,9 +359,9 @@ pub(super) async fn is_as_written(pass: &Arc<Pass>, target_row: &Listed) -> Resu
         (Entry::Symlink { .. }, _) => target.stat(&target_row.path).await.map(|found| found.entry == done.entry),
         _ => Ok(false),
     };
-    match compared {
+    match comparison {
         Err(TransferError::NotFound { .. }) => Ok(true),
         Err(error) if error.unreadable_file().is_some() => Ok(false),
-        compared => compared,
+        comparison => comparison,
     }
 }

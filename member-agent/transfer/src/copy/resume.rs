@@ -25,36 +25,38 @@ pub(super) enum Resume {
     Continue,
 }
 
-/// Chooses how the job continues. `recorded` is the job's target, source root and stage in the journal.
+/// Chooses how the job continues. `journal_entry` is the job's target, source root and stage in the journal.
 pub(super) fn decide(
     job: &CopyJob,
-    recorded: Option<(String, Option<Root>, Stage)>,
+    journal_entry: Option<(String, Option<Root>, Stage)>,
     target: TargetState,
 ) -> Result<Resume, TransferError> {
-    let exists = || TransferError::TargetExists { backend: job.target.redacted() };
-    let differs = |what| Err(TransferError::JobDiffers { job: job.id.clone(), what });
-    let stage = match recorded {
+    let target_exists = || TransferError::TargetExists { backend: job.target.redacted() };
+    let job_differs = |what| Err(TransferError::JobDiffers { job: job.id.clone(), what });
+    let stage = match journal_entry {
         None if target == TargetState::Absent => return Ok(Resume::Start),
-        None => return Err(exists()),
-        Some((recorded_target, _, _)) if recorded_target != job.target.redacted() => return differs("target"),
-        Some((_, root, _)) if root != job.source_root => return differs("source root"),
+        None => return Err(target_exists()),
+        Some((recorded_target, _, _)) if recorded_target != job.target.redacted() => return job_differs("target"),
+        Some((_, root, _)) if root != job.source_root => return job_differs("source root"),
         Some((_, _, stage)) => stage,
     };
-    let parse = |json: &str| serde_json::from_str::<Box<CopyReport>>(json).ok();
+    let parse_report = |json: &str| serde_json::from_str::<Box<CopyReport>>(json).ok();
     match (stage, target) {
         (_, TargetState::Absent) => Ok(Resume::Restart),
         (Stage::Done(json), _) => {
             // The stored report is valid only if the target is still on the same server.
-            match parse(&json).filter(|report| report.server.as_ref().is_none_or(|server| *server == job.server())) {
+            match parse_report(&json)
+                .filter(|report| report.server.as_ref().is_none_or(|server| *server == job.server()))
+            {
                 Some(report) => Ok(Resume::Done(report)),
                 None if target == TargetState::Partial => Ok(Resume::Reopen),
-                None => Err(exists()),
+                None => Err(target_exists()),
             }
         }
         (Stage::Committing(json), TargetState::Visible) => {
-            parse(&json).map(|report| Resume::Committed(report, json)).ok_or_else(exists)
+            parse_report(&json).map(|report| Resume::Committed(report, json)).ok_or_else(target_exists)
         }
-        (_, TargetState::Visible) => Err(exists()),
+        (_, TargetState::Visible) => Err(target_exists()),
         (_, TargetState::Partial) => Ok(Resume::Continue),
     }
 }

@@ -50,10 +50,10 @@ impl Succession {
             let target = job.target.clone();
             blocking(move || disks::check(&journal, &target)).await?;
         }
-        let stored = records.check(&job.target).await?;
-        let is_new = !journal.has_started(&job.id)?;
+        let claim_at_target = records.check(&job.target).await?;
+        let is_new_job = !journal.has_started(&job.id)?;
         let mut earlier_jobs = journal.mirrors_at(&journal_key(&job.target))?;
-        let mut own = Mirror {
+        let mut own_mirror = Mirror {
             job: job.id.clone(),
             copy: token.claim.copy.clone(),
             source: token.claim.source.clone(),
@@ -61,15 +61,16 @@ impl Succession {
         };
         // The Storage's record of the job's files is current only if the journal says so and the claim still names the
         // source.
-        own.is_published =
-            earlier_jobs.contains(&own) && stored.as_ref().is_some_and(|stored| token.has_source_in(stored));
+        own_mirror.is_published = earlier_jobs.contains(&own_mirror)
+            && claim_at_target.as_ref().is_some_and(|claim_at_target| token.has_source_in(claim_at_target));
 
         // Choose the jobs of this agent to inherit from.
-        let is_same_copy =
-            |mirror: &Mirror| mirror.copy == own.copy || (token.claim.is_plain() && mirror.source == own.source);
+        let is_same_copy = |mirror: &Mirror| {
+            mirror.copy == own_mirror.copy || (token.claim.is_plain() && mirror.source == own_mirror.source)
+        };
         // Whether the pass inherits the files of every source that has written here, rather than only those of its own.
         // Without a claim, that needs a take-over, or a source that was itself fetched from this target.
-        let replaces = match &stored {
+        let inherits_all_sources = match &claim_at_target {
             Some(stored_claim) => token.replaces(stored_claim),
             None => {
                 token.take_over
@@ -80,34 +81,37 @@ impl Succession {
         // After a take-over, the job's rows in the journal still describe the source that it had before.
         let former_source =
             earlier_jobs.iter().find(|earlier| earlier.job == job.id).map(|earlier| earlier.source.clone());
-        earlier_jobs.retain(|earlier| earlier.job != job.id && (replaces || is_same_copy(earlier)));
+        earlier_jobs.retain(|earlier| earlier.job != job.id && (inherits_all_sources || is_same_copy(earlier)));
 
         // Choose the sources named in the claim whose files must be read from the Storage.
         let mut earlier_sources = Vec::new();
-        let mut described = None;
-        if let Some(stored_claim) = stored {
+        let mut described_claim = None;
+        if let Some(stored_claim) = claim_at_target {
             // The journal's records of a source are current unless another fleet has written here since, so the
             // Storage's record of such a source need not be read.
-            let is_known = |source: &String| {
-                let is_own = *source == own.source || former_source.as_ref() == Some(source);
+            let is_in_journal = |source: &String| {
+                let is_own = *source == own_mirror.source || former_source.as_ref() == Some(source);
                 stored_claim.fleet == token.claim.fleet
-                    && ((is_own && !is_new) || earlier_jobs.iter().any(|earlier| earlier.source == *source))
+                    && ((is_own && !is_new_job) || earlier_jobs.iter().any(|earlier| earlier.source == *source))
             };
-            let is_inherited =
-                |source: &String| (replaces || (token.claim.is_plain() && *source == own.source)) && !is_known(source);
+            let is_inherited = |source: &String| {
+                (inherits_all_sources || (token.claim.is_plain() && *source == own_mirror.source))
+                    && !is_in_journal(source)
+            };
             earlier_sources.extend(stored_claim.sources().filter(|source| is_inherited(source)).cloned());
             // The claim lists the most recent source first, but its files must be entered last to take priority.
             earlier_sources.reverse();
-            described = (!token.is_own(&stored_claim) && is_inherited(&stored_claim.source)).then_some(stored_claim);
+            described_claim =
+                (!token.is_own(&stored_claim) && is_inherited(&stored_claim.source)).then_some(stored_claim);
         }
         Ok(Some(Self {
             records: records.clone(),
             journal: journal.clone(),
             target: job.target.clone(),
-            own,
+            own: own_mirror,
             earlier_jobs,
             earlier_sources,
-            described,
+            described: described_claim,
         }))
     }
 
@@ -158,17 +162,17 @@ impl Succession {
         // The inherited files make the listings kept from the last pass out of date. The stage `Updating` prevents
         // their reuse.
         self.journal.set_stage(&job.id, &Stage::Updating)?;
-        for earlier in &self.earlier_jobs {
-            self.copy_files(&earlier.job, &job.id, &earlier.source).await?;
+        for earlier_job in &self.earlier_jobs {
+            self.copy_files(&earlier_job.job, &job.id, &earlier_job.source).await?;
         }
         // Prefer the published lists of files. The description is read only if its source has no such list.
-        let mut described = self.described.as_ref();
+        let mut described_claim = self.described.as_ref();
         for source in &self.earlier_sources {
             if unless_damaged(self.inherit_published(&job.id, source).await)? {
-                described.take_if(|claim| claim.source == *source);
+                described_claim.take_if(|claim| claim.source == *source);
             }
         }
-        match described {
+        match described_claim {
             Some(claim) => unless_damaged(self.inherit_described(&job.id, claim, blocks).await),
             None => Ok(()),
         }
@@ -206,8 +210,8 @@ impl Succession {
         let scratch = blocks.scratch()?;
         let store = BlockStore::open(scratch.path())?;
         let text = description::read(storage, &description::key(&claim.path), &series, &store).await?.text;
-        let described: serde_json::Value = serde_json::from_str(&text.unwrap_or_default()).unwrap_or_default();
-        let root = described["copy"]["root"].as_str().and_then(|root| root.parse::<Root>().ok());
+        let description_json: serde_json::Value = serde_json::from_str(&text.unwrap_or_default()).unwrap_or_default();
+        let root = description_json["copy"]["root"].as_str().and_then(|root| root.parse::<Root>().ok());
         let root = root.ok_or_else(|| TransferError::Build { why: "the description is damaged".to_owned() })?;
         self.in_journal(job, move |journal, job| {
             check_manifests(&[root], &store).map_err(|why| TransferError::Build { why })?;

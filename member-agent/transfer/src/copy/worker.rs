@@ -54,11 +54,11 @@ pub fn work(job: NodeJob, orders: BoxStream<'static, Order>, replies: mpsc::Send
         let source = job.sources.iter().map(|mount| End::of(&*mount.backend)).max().unwrap_or(End::Local);
         let flow = Flow::new(Limits { streams, most_streams, memory, part_size }, source, End::of(&*job.target));
         // Check that both ends can be reached, and tell the pass whether this node is ready.
-        let reached = tokio::select! {
-            reached = reach(&job, &flow) => reached,
+        let reachability = tokio::select! {
+            reachability = reach(&job, &flow) => reachability,
             () = replies.closed() => return,
         };
-        if let Err(error) = reached {
+        if let Err(error) = reachability {
             let _ = replies.try_send(Reply::Unable(chain(&error)));
             return;
         }
@@ -147,9 +147,9 @@ impl Worker {
     ) -> &'static str {
         let mut tasks = JoinSet::new();
         // After an order to stop, this is the deadline for the tasks that are still writing.
-        let mut stop_by = None::<Instant>;
+        let mut stop_deadline = None::<Instant>;
         let why = loop {
-            if stop_by.is_some_and(|deadline| tasks.is_empty() || deadline <= Instant::now()) {
+            if stop_deadline.is_some_and(|deadline| tasks.is_empty() || deadline <= Instant::now()) {
                 break "the cluster's agent has told it to";
             }
             if self.lease_ends() <= Instant::now() {
@@ -157,32 +157,32 @@ impl Worker {
             }
             // Wait for a deadline, a finished task or an order. Only an answer to send leaves the `select!` with a
             // value.
-            let (number, outcome) = tokio::select! {
-                () = sleep_until(self.lease_ends().min(stop_by.unwrap_or_else(|| self.lease_ends()))) => continue,
+            let (task_number, outcome) = tokio::select! {
+                () = sleep_until(self.lease_ends().min(stop_deadline.unwrap_or_else(|| self.lease_ends()))) => continue,
                 Some(joined) = tasks.join_next() => match joined {
                     Ok(answer) => answer,
                     Err(_) => break "a transfer has panicked",
                 },
                 order = orders.next() => match order {
-                    Some(Order::Task(number, _)) if tasks.len() >= MAX_LEASES => (number, Outcome::Returned),
-                    Some(Order::Task(number, task)) => {
-                        tasks.spawn(self.clone().carry_out(*task).map(move |outcome| (number, outcome)).boxed());
+                    Some(Order::Task(task_number, _)) if tasks.len() >= MAX_LEASES => (task_number, Outcome::Returned),
+                    Some(Order::Task(task_number, task)) => {
+                        tasks.spawn(self.clone().carry_out(*task).map(move |outcome| (task_number, outcome)).boxed());
                         continue;
                     }
-                    Some(Order::Pong(sent)) => {
-                        self.renewed.fetch_max(sent.min(self.now()), Ordering::Relaxed);
+                    Some(Order::Pong(ping_time)) => {
+                        self.renewed.fetch_max(ping_time.min(self.now()), Ordering::Relaxed);
                         continue;
                     }
                     Some(Order::Stop) => {
                         tracing::info!(to = self.job.target.name(), "this node writes what it has read, and reads no more");
                         self.stopping.cancel();
-                        stop_by.get_or_insert(Instant::now() + STOP_LIMIT);
+                        stop_deadline.get_or_insert(Instant::now() + STOP_LIMIT);
                         continue;
                     }
                     None => break "the connection to the cluster's agent has ended",
                 },
             };
-            if replies.try_send(Reply::Answer(number, outcome)).is_err() {
+            if replies.try_send(Reply::Answer(task_number, outcome)).is_err() {
                 break "the cluster's agent takes no more answers";
             }
         };

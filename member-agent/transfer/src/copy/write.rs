@@ -111,17 +111,18 @@ async fn write_data(writer: &Arc<Writer>, permit: &Permit, top_modes: Option<&To
             pass.blocking(remove::advance).await?;
         }
     }
+    let early = true;
     if removes_first {
-        remove::remove(pass, permit, true).await?;
+        remove::remove(pass, permit, early).await?;
     }
 
     // Create the top directory of a new target.
-    let is_new = match job.mode {
+    let is_new_target = match job.mode {
         Mode::Create | Mode::Continue => true,
         Mode::Mirror { previous, .. } => previous.is_none() || pass.at_target.page(None)?.is_empty(),
         Mode::Check => pass.at_target.page(None)?.is_empty(),
     };
-    if let Some(top_modes) = top_modes.filter(|_| is_new) {
+    if let Some(top_modes) = top_modes.filter(|_| is_new_target) {
         directories::create_top(pass, top_modes).await?;
     }
     if !job.sources.is_empty() && pass.listing.page(None)?.is_empty() {
@@ -138,7 +139,7 @@ async fn write_data(writer: &Arc<Writer>, permit: &Permit, top_modes: Option<&To
         if obstacles::has_failures(pass).await? {
             obstacles::hold_back(pass).await?;
         } else {
-            remove::remove(pass, permit, true).await?;
+            remove::remove(pass, permit, early).await?;
             Box::pin(write_rows(writer, Some(true))).await?;
         }
     }
@@ -149,9 +150,9 @@ async fn write_data(writer: &Arc<Writer>, permit: &Permit, top_modes: Option<&To
 /// only the others (false), or all (`None`).
 async fn write_rows(writer: &Arc<Writer>, obstructed: Option<bool>) -> Result<(), TransferError> {
     let pass = &writer.pass;
-    let mut set = JoinSet::new();
-    let mut after = None;
-    while let Some(mut page) = pass.next_writes(&mut after, obstructed).await? {
+    let mut copy_tasks = JoinSet::new();
+    let mut cursor = None;
+    while let Some(mut page) = pass.next_writes(&mut cursor, obstructed).await? {
         page.retain(|row| pass.tables.commit(row).is_none());
         let paths = page.iter().map(|row| row.path.clone()).collect();
         writer.blocking(move |writer| record_intents(writer, paths)).await?;
@@ -159,9 +160,9 @@ async fn write_rows(writer: &Arc<Writer>, obstructed: Option<bool>) -> Result<()
         let created = directories::create(pass, folders).await;
         pass.buffered.before_failing(created.as_ref().err()).await;
         created?;
-        spawn_copies(writer, &mut set, files).await?;
+        spawn_copies(writer, &mut copy_tasks, files).await?;
     }
-    settle_all(&mut set).await
+    settle_all(&mut copy_tasks).await
 }
 
 /// Fails if files have `vanished` during the pass because the source is gone, or if they are more than half of all

@@ -36,16 +36,16 @@ fn bucket(backend: &dyn Reader) -> Result<&Objects, TransferError> {
 /// credentials may not read a source's locks.
 pub(crate) async fn check(pass: &Arc<Pass>) -> Result<(), TransferError> {
     let target = bucket(&*pass.target)?;
-    for (number, mount) in pass.sources.iter().enumerate() {
+    for (mount_index, mount) in pass.sources.iter().enumerate() {
         let source = bucket(&*mount.backend)?;
-        let has_locks = source.has_object_lock().await;
-        if has_locks == Some(true) && target.has_object_lock().await == Some(false) {
+        let source_has_locks = source.has_object_lock().await;
+        if source_has_locks == Some(true) && target.has_object_lock().await == Some(false) {
             let why =
                 format!("its bucket has no Object Lock, so it cannot keep the locks of {}: enable it", source.name());
             return Err(TransferError::BadLocation { uri: target.name().to_owned(), why });
         }
-        if has_locks != Some(false)
-            && let Some(row) = pass.blocking(move |pass| first_file(pass, number)).await?
+        if source_has_locks != Some(false)
+            && let Some(row) = pass.blocking(move |pass| first_file(pass, mount_index)).await?
         {
             source.require_lock_access(&mount.below(&row.path)).await?;
         }
@@ -82,25 +82,28 @@ async fn report_old_versions(pass: &Pass) -> Result<(), TransferError> {
     for mount in &pass.sources {
         let source = bucket(&*mount.backend)?;
         let has_locks = source.has_object_lock().await;
-        // `token` selects the next page of old versions. It is empty for the first page, and `None` when there is
-        // nothing more to list.
-        let mut token = (has_locks != Some(false)).then(String::new);
-        while let Some(current) = token.take() {
-            let (versions, next) = match pass.flow.request(Step::Source, source.list_old_versions(&current)).await {
-                Ok(page) => page,
-                // The store supports neither Object Lock queries nor version listings, so it has no locked versions.
-                Err(TransferError::Server { status: 200 | 400 | 501, .. }) if has_locks.is_none() => break,
-                Err(error) if error.backend_refusing_file().is_some() => {
-                    let why = format!("old versions that are locked may stay behind unnoticed: {}", chain(&error));
-                    let row = row_name(&mount.path, "?versions");
-                    pass.listing.report(&ReportedFile::new(row, FileReason::MetadataDropped, why))?;
-                    break;
-                }
-                Err(error) => return Err(error),
-            };
+        // `next_page_token` selects the next page of old versions. It is empty for the first page, and `None` when
+        // there is nothing more to list.
+        let mut next_page_token = (has_locks != Some(false)).then(String::new);
+        while let Some(page_token) = next_page_token.take() {
+            let (versions, returned_token) =
+                match pass.flow.request(Step::Source, source.list_old_versions(&page_token)).await {
+                    Ok(page) => page,
+                    // The store supports neither Object Lock queries nor version listings, so it has no locked
+                    // versions.
+                    Err(TransferError::Server { status: 200 | 400 | 501, .. }) if has_locks.is_none() => break,
+                    Err(error) if error.backend_refusing_file().is_some() => {
+                        let why = format!("old versions that are locked may stay behind unnoticed: {}", chain(&error));
+                        let row = row_name(&mount.path, "?versions");
+                        pass.listing.report(&ReportedFile::new(row, FileReason::MetadataDropped, why))?;
+                        break;
+                    }
+                    Err(error) => return Err(error),
+                };
             let checks: Vec<_> = versions.iter().map(|old| report_if_locked(pass, mount, old)).collect();
             stream::iter(checks).buffer_unordered(CONCURRENT_OBJECTS).try_collect::<()>().await?;
-            token = Some(next).filter(|next| !next.is_empty() && *next != current);
+            next_page_token = Some(returned_token)
+                .filter(|returned_token| !returned_token.is_empty() && *returned_token != page_token);
         }
     }
     Ok(())
@@ -143,16 +146,16 @@ fn first_file(pass: &Pass, mount: usize) -> Result<Option<Listed>, TransferError
 pub(crate) async fn apply(pass: &Arc<Pass>) -> Result<u64, TransferError> {
     Box::pin(report_old_versions(pass)).await?;
     let may_be_locked = bucket(&*pass.target)?.has_object_lock().await != Some(false);
-    let mut locked = 0;
-    let mut after = None;
+    let mut locked_count = 0;
+    let mut last_path = None;
     loop {
-        let page = pass.blocking(move |pass| pass.listing.page(after.as_ref())).await?;
-        let Some(last) = page.last() else { return Ok(locked) };
-        after = Some(last.path.clone());
+        let page = pass.blocking(move |pass| pass.listing.page(last_path.as_ref())).await?;
+        let Some(last_row) = page.last() else { return Ok(locked_count) };
+        last_path = Some(last_row.path.clone());
         let files = page.iter().filter(|row| !row.entry.is_directory());
         let objects: Vec<_> = files.map(|row| lock_or_report(pass, row, may_be_locked)).collect();
         let results: Vec<bool> = stream::iter(objects).buffer_unordered(CONCURRENT_OBJECTS).try_collect().await?;
-        locked += results.into_iter().filter(|is_locked| *is_locked).count() as u64;
+        locked_count += results.into_iter().filter(|is_locked| *is_locked).count() as u64;
     }
 }
 
@@ -184,17 +187,19 @@ fn report_difference(pass: &Pass, path: &RelativePath, why: &str) -> Result<(), 
 /// Sets the locks of a source object that its verified copy lacks, and reports other differences. Returns whether it
 /// set any. `may_be_locked` says whether the target's bucket can have locks.
 async fn lock(pass: &Pass, row: &Listed, may_be_locked: bool) -> Result<bool, TransferError> {
-    let Some(done) = pass.journal.done_file(&pass.job.id, &row.path)? else { return Ok(false) };
+    let Some(copied_file) = pass.journal.done_file(&pass.job.id, &row.path)? else { return Ok(false) };
     let (backend, path) = pass.source(row);
     let source = bucket(&**backend)?;
     let target = bucket(&*pass.target)?;
-    let changed = |end: &Objects| TransferError::Changed { backend: end.name().to_owned(), path: row.path.to_string() };
+    let changed_error =
+        |end: &Objects| TransferError::Changed { backend: end.name().to_owned(), path: row.path.to_string() };
 
-    let at_source = pass.flow.request(Step::Source, source.current_version(&path)).await?;
-    let missing_from = |present: &Locks| at_source.locks.missing_in(present, Timestamp::now());
-    let wanted_class = at_source.storage_class.as_ref().filter(|_| target.keeps_classes());
-    let report_surplus = |present: &Locks| {
-        let Some(surplus) = present.missing_in(&at_source.locks, Timestamp::now()).describe(Timestamp::now()) else {
+    let source_version = pass.flow.request(Step::Source, source.current_version(&path)).await?;
+    let missing_from = |copy_locks: &Locks| source_version.locks.missing_in(copy_locks, Timestamp::now());
+    let wanted_class = source_version.storage_class.as_ref().filter(|_| target.keeps_classes());
+    let report_surplus = |copy_locks: &Locks| {
+        let Some(surplus) = copy_locks.missing_in(&source_version.locks, Timestamp::now()).describe(Timestamp::now())
+        else {
             return Ok(());
         };
         let why = format!("unlike the source, its copy has {surplus}, and Fluvial weakens no lock");
@@ -210,14 +215,14 @@ async fn lock(pass: &Pass, row: &Listed, may_be_locked: bool) -> Result<bool, Tr
     }
 
     // A lock may be irreversible, so both ends must still have the versions that were copied and verified.
-    if at_source.tag.0 != tag_in(&done.source_tag) {
-        return Err(changed(source));
+    if source_version.tag.0 != tag_in(&copied_file.source_tag) {
+        return Err(changed_error(source));
     }
-    let present = pass.flow.request(Step::Target, target.current_version(&row.path)).await?;
-    if present.tag != done.target_tag {
-        return Err(changed(target));
+    let target_version = pass.flow.request(Step::Target, target.current_version(&row.path)).await?;
+    if target_version.tag != copied_file.target_tag {
+        return Err(changed_error(target));
     }
-    if let Some(class) = wanted_class.filter(|class| present.storage_class.as_ref() != Some(class))
+    if let Some(class) = wanted_class.filter(|class| target_version.storage_class.as_ref() != Some(class))
         // If the store refused the class when the object was written, the report names the class already.
         && !pass.listing.row_of(row.path.as_str())?.is_some_and(|file| file.message.contains(class.as_str()))
     {
@@ -226,11 +231,11 @@ async fn lock(pass: &Pass, row: &Listed, may_be_locked: bool) -> Result<bool, Tr
     }
 
     // Set the missing locks, and read them back to confirm that the store applied them.
-    let missing = missing_from(&present.locks);
-    if missing.is_empty() {
-        return report_surplus(&present.locks).map(|()| false);
+    let missing_locks = missing_from(&target_version.locks);
+    if missing_locks.is_empty() {
+        return report_surplus(&target_version.locks).map(|()| false);
     }
-    pass.flow.request(Step::Target, target.lock(&row.path, &present, &missing)).await?;
+    pass.flow.request(Step::Target, target.lock(&row.path, &target_version, &missing_locks)).await?;
     let after_locking = pass.flow.request(Step::Target, target.current_version(&row.path)).await?;
     if !missing_from(&after_locking.locks).is_empty() {
         let why = "the store took its locks but does not show them, or the credentials may not read them".to_owned();

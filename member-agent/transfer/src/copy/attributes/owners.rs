@@ -120,24 +120,27 @@ fn wanted(pass: &Pass, row: &Listed) -> Result<Option<(DoneFile, Ownership)>, Tr
 /// Sets the owners of the copied entries. If the target is an object store, writes its table of owners instead.
 pub(crate) async fn apply(pass: &Arc<Pass>) -> Result<(), TransferError> {
     let root = RelativePath::root();
-    // `top` is the ownership of the top directory, which has no row in the listing.
-    let top = collected::get(&pass.listing, &root)?.filter(|top| top.mode & S_IFMT == S_IFDIR);
+    // The top directory has no row in the listing.
+    let top_ownership =
+        collected::get(&pass.listing, &root)?.filter(|top_ownership| top_ownership.mode & S_IFMT == S_IFDIR);
     let Some(target) = setter(pass)? else {
-        return table::store(pass, top, |pass, row| Ok(wanted(pass, row)?.map(|(_, ownership)| ownership))).await;
+        return table::store(pass, top_ownership, |pass, row| Ok(wanted(pass, row)?.map(|(_, ownership)| ownership)))
+            .await;
     };
     let mut page = pass.listing.page(None)?;
-    while let Some(last) = page.last().map(|row| row.path.clone()) {
-        let of_page = move |pass: &Pass| page.iter().filter_map(|row| wanted(pass, row).transpose()).collect();
-        let entries: Vec<_> = pass.blocking(of_page).await?;
+    while let Some(last_path) = page.last().map(|row| row.path.clone()) {
+        let owners_of_page = move |pass: &Pass| page.iter().filter_map(|row| wanted(pass, row).transpose()).collect();
+        let entries: Vec<_> = pass.blocking(owners_of_page).await?;
         for batch in entries.chunks(BATCH) {
             set(pass, target, batch).await?;
         }
-        page = pass.listing.page(Some(&last))?;
+        page = pass.listing.page(Some(&last_path))?;
     }
-    if let Some(top) = top {
+    if let Some(top_ownership) = top_ownership {
         let no_tag = Tag(String::new());
-        let done = DoneFile { path: root, entry: Entry::DIRECTORY, source_tag: no_tag.clone(), target_tag: no_tag };
-        set(pass, target, &[(done, top)]).await?;
+        let top_directory =
+            DoneFile { path: root, entry: Entry::DIRECTORY, source_tag: no_tag.clone(), target_tag: no_tag };
+        set(pass, target, &[(top_directory, top_ownership)]).await?;
     }
     pass.target.sync(&[]).await
 }

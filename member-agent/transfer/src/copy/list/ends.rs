@@ -27,41 +27,41 @@ const ENTRIES_PER_LOOKUP: u64 = 100;
 pub(crate) const MAX_LOOKUPS: usize = 10_000;
 const CONCURRENT_LOOKUPS: usize = 64;
 
-/// Lists the sources into the listing file named `which`, or brings a `known` listing up to date. If the job copies a
+/// Lists the sources into the listing file named `file_name`, or brings `known_listing` up to date. If the job copies a
 /// certain version, the result is the listing of that version.
 pub(crate) async fn list_source(
     job: &CopyJob,
     ctx: &CopyContext,
     sources: &[OpenMount],
-    which: &str,
-    known: Option<Listing>,
+    file_name: &str,
+    known_listing: Option<Listing>,
     on_page: OnPage<'_>,
 ) -> Result<Listing, TransferError> {
-    let file = |which| listing_file(&ctx.journal, &job.id, which);
+    let file = |file_name| listing_file(&ctx.journal, &job.id, file_name);
     // In an object store, a prefix disappears with its last object. If the rules show that the user expects removals, a
     // missing prefix counts as an empty source.
     let may_be_empty = job.mode.rules().is_some_and(|rules| rules.allow_empty || rules.max_delete.is_some())
         && matches!(sources, [only] if only.backend.source_detail() == Detail::Tags);
-    let listed = match known {
-        Some(known) => known.list_again(&file("again"), sources, None).await,
-        None if job.source_root.is_none() => Listing::list(&file(which), sources, None, on_page).await,
-        None => Listing::to_read(&file(which), sources, job.source_root, &ctx.blocks).await,
+    let listing_result = match known_listing {
+        Some(known_listing) => known_listing.list_again(&file("again"), sources, None).await,
+        None if job.source_root.is_none() => Listing::list(&file(file_name), sources, None, on_page).await,
+        None => Listing::to_read(&file(file_name), sources, job.source_root, &ctx.blocks).await,
     };
-    let listing = match listed {
+    let listing = match listing_result {
         Err(TransferError::NotFound { .. }) if may_be_empty || job.source_root.is_some() => {
-            Listing::create(&file(which))?
+            Listing::create(&file(file_name))?
         }
         Err(error) if error.is_transient() || !matches!(job.mode, Mode::Mirror { .. }) => return Err(error),
         listing => listing.map_err(|error| TransferError::SourceUnlisted(Box::new(error)))?,
     };
     // If a certain version is copied, derive its listing from its manifest and from what the sources have.
     let Some(root) = job.source_root else { return Ok(listing) };
-    let file = file("version");
+    let version_file = file("version");
     let blocks = ctx.blocks.clone();
     let mode = job.mode;
     let are_buckets = sources.iter().all(|mount| mount.backend.source_detail() == Detail::Tags);
     blocking(move || {
-        let version = listing.of_version(&file, root, &blocks)?;
+        let version = listing.of_version(&version_file, root, &blocks)?;
         if mode != Mode::Check {
             version.require_all_files()?;
         }
@@ -105,66 +105,66 @@ pub(crate) async fn list_changes(
     last: Option<&LastPass>,
 ) -> Result<Option<(Listing, Listing)>, TransferError> {
     let Some(last) = last.filter(|last| last.is_complete && !job.changed_prefixes.is_empty()) else { return Ok(None) };
-    let mirror = [OpenMount { path: RelativePath::root(), backend: target.clone() }];
+    let target_mounts = [OpenMount { path: RelativePath::root(), backend: target.clone() }];
     let file = |which| listing_file(&ctx.journal, &job.id, which);
-    let listing = last.source.clone();
+    let source_listing = last.source.clone();
     let prefixes = disjoint(&job.changed_prefixes, sources);
-    let fresh = match listing.list_prefixes(&file("again"), sources, &prefixes).await {
-        Ok(Some(fresh)) => fresh,
+    let prefix_listing = match source_listing.list_prefixes(&file("again"), sources, &prefixes).await {
+        Ok(Some(prefix_listing)) => prefix_listing,
         Err(error) if error.is_transient() => return Err(error),
         // Fall back to a full listing, which handles such errors properly.
         Ok(None) | Err(_) => return Ok(None),
     };
-    if !listing.has_same_folders(sources).await? || !last.target.has_same_folders(&mirror).await? {
+    if !source_listing.has_same_folders(sources).await? || !last.target.has_same_folders(&target_mounts).await? {
         return Ok(None);
     }
-    let patched = listing.clone();
+    let listing_to_patch = source_listing.clone();
     let mounts = sources.to_vec();
-    if !blocking(move || patched.replace_prefixes(&prefixes, &fresh, &mounts)).await? {
+    if !blocking(move || listing_to_patch.replace_prefixes(&prefixes, &prefix_listing, &mounts)).await? {
         return Ok(None);
     }
-    let at_target = match listing.changed(MAX_LOOKUPS)? {
-        Some(changed) => refreshed(target, last.target.clone(), changed, file("before")).await?,
+    let target_listing = match source_listing.changed(MAX_LOOKUPS)? {
+        Some(changed_paths) => refreshed(target, last.target.clone(), changed_paths, file("before")).await?,
         None => list_target(target, file("before"), Some(last.target.clone())).await?,
     };
-    Ok(Some((listing, at_target)))
+    Ok(Some((source_listing, target_listing)))
 }
 
 /// Returns a listing of the target that is up to date for `paths`. If they are few, it looks each one up at the target
-/// and patches `known`. Otherwise it lists the whole target again into `file`.
+/// and patches `known_listing`. Otherwise it lists the whole target again into `file`.
 pub(crate) async fn refreshed(
     target: &Arc<dyn StorageBackend>,
-    known: Listing,
+    known_listing: Listing,
     mut paths: Vec<RelativePath>,
     file: PathBuf,
 ) -> Result<Listing, TransferError> {
-    let fewest_entries = (paths.len() as u64 * ENTRIES_PER_LOOKUP).max(PAGE as u64);
-    if paths.len() > MAX_LOOKUPS || !known.has_more_than(fewest_entries)? {
-        return list_target(target, file, Some(known)).await;
+    let break_even_entries = (paths.len() as u64 * ENTRIES_PER_LOOKUP).max(PAGE as u64);
+    if paths.len() > MAX_LOOKUPS || !known_listing.has_more_than(break_even_entries)? {
+        return list_target(target, file, Some(known_listing)).await;
     }
     // Sort in reverse, so that children are updated before their parents.
     paths.sort_by(|one, other| other.cmp(one));
     let lookups: Vec<_> = paths.iter().map(|path| target.stat(path)).collect();
     let results: Vec<_> = stream::iter(lookups).buffered(CONCURRENT_LOOKUPS).collect().await;
     let is_store = !target.capabilities().has_directories();
-    let outdated = known.clone();
+    let outdated_listing = known_listing.clone();
     // The closure returns `None` if a lookup failed or contradicts the listing. A full listing is then needed.
-    let patched = blocking(move || {
+    let patched_listing = blocking(move || {
         for (path, result) in paths.iter().zip(results) {
             let found = match result {
                 Ok(found) => Some(found),
                 Err(TransferError::NotFound { .. }) => None,
                 Err(_) => return Ok(None),
             };
-            if !apply_lookup(&known, path, found, is_store)? {
+            if !apply_lookup(&known_listing, path, found, is_store)? {
                 return Ok(None);
             }
         }
-        Ok(Some(known))
+        Ok(Some(known_listing))
     });
-    match patched.await? {
-        Some(patched) => Ok(patched),
-        None => list_target(target, file, Some(outdated)).await,
+    match patched_listing.await? {
+        Some(patched_listing) => Ok(patched_listing),
+        None => list_target(target, file, Some(outdated_listing)).await,
     }
 }
 

@@ -53,14 +53,14 @@ fn can_reuse_listings(job: &CopyJob, sources: &[OpenMount]) -> bool {
 /// Takes the listings that the mirror's last pass kept, or returns `None` if this pass cannot use them. Except in a dry
 /// run, the kept files are deleted either way.
 pub(crate) fn take(job: &CopyJob, ctx: &CopyContext, sources: &[OpenMount]) -> Result<Option<LastPass>, TransferError> {
-    let Mode::Mirror { previous, .. } = job.mode else { return Ok(None) };
+    let Mode::Mirror { previous: previous_root, .. } = job.mode else { return Ok(None) };
     let journal = &ctx.journal;
     let kept_files = files(job, &ctx.blocks)?;
     let is_usable = can_reuse_listings(job, sources)
         && !job.rereads()
         && journal.has_progress(&job.id)?
-        && !journal.has_written_since(&job.id, previous)?;
-    let last = previous.and_then(|root| {
+        && !journal.has_written_since(&job.id, previous_root)?;
+    let last_pass = previous_root.and_then(|root| {
         if !is_usable {
             return None;
         }
@@ -79,7 +79,7 @@ pub(crate) fn take(job: &CopyJob, ctx: &CopyContext, sources: &[OpenMount]) -> R
             let _ = std::fs::remove_file(file);
         }
     }
-    Ok(last)
+    Ok(last_pass)
 }
 
 /// Whether this pass's listings should be kept: the next pass can reuse them, and they are large or the job asks for

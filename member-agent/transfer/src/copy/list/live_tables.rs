@@ -33,14 +33,14 @@ const PIN_ATTEMPTS: usize = 5;
 /// Finds a mirror's tables (Delta Lake, Iceberg, ...), and corrects the source's `listing` so that every commit in it
 /// has its data files.
 ///
-/// Returns the tables and the listing of the target. `is_kept` says that `listing` was kept from the last pass and only
-/// updated.
+/// Returns the tables and the listing of the target. `is_listing_reused` says that `listing` was kept from the last
+/// pass and only updated.
 pub(crate) async fn settle(
     job: &CopyJob,
     ctx: &CopyContext,
     (sources, listing): (&[OpenMount], &Listing),
     (target, at_target): (&Arc<dyn StorageBackend>, Listing),
-    is_kept: bool,
+    is_listing_reused: bool,
 ) -> Result<(Tables, Listing), TransferError> {
     let mut tables = Tables::default();
     if job.mode.rules().is_some() && !job.dry_run {
@@ -54,10 +54,10 @@ pub(crate) async fn settle(
     // Find the tables that differ from the mirror.
     let mut live = Live { tables, listing: listing.clone(), at_target, changed: Vec::new() };
     let journal = ctx.journal.clone();
-    let id = job.id.clone();
+    let job_id = job.id.clone();
     let mounts = sources.to_vec();
     let (mut live, pointers) = blocking(move || {
-        live.changed = live.find_changed(&journal, &id, &mounts)?;
+        live.changed = live.find_changed(&journal, &job_id, &mounts)?;
         live.pointers().map(|pointers| (live, pointers))
     })
     .await?;
@@ -71,24 +71,27 @@ pub(crate) async fn settle(
     live.tables.pinned = pinned.into_iter().flatten().map(|pinned| (pinned.row.path.clone(), pinned)).collect();
 
     // List the tables again, a third time if their commits have changed meanwhile, and merge the results.
-    let second = Box::pin(live.list_again(job, ctx, sources, "second")).await?;
-    let (mut live, second, is_stable) =
-        blocking(move || live.has_same_commits(&second).map(|is_stable| (live, second, is_stable))).await?;
-    let third = if is_stable { None } else { Some(Box::pin(live.list_again(job, ctx, sources, "third")).await?) };
-    let (Live { tables, at_target, .. }, added) =
-        blocking(move || live.merge(&second, third.as_ref()).map(|added| (live, added))).await?;
-    if !is_kept || added.is_empty() {
+    let second_listing = Box::pin(live.list_again(job, ctx, sources, "second")).await?;
+    let (mut live, second_listing, is_stable) =
+        blocking(move || live.has_same_commits(&second_listing).map(|is_stable| (live, second_listing, is_stable)))
+            .await?;
+    let third_listing =
+        if is_stable { None } else { Some(Box::pin(live.list_again(job, ctx, sources, "third")).await?) };
+    let (Live { tables, at_target, .. }, added_paths) =
+        blocking(move || live.merge(&second_listing, third_listing.as_ref()).map(|added_paths| (live, added_paths)))
+            .await?;
+    if !is_listing_reused || added_paths.is_empty() {
         return Ok((tables, at_target));
     }
     // The target was looked up only at the paths known to have changed, so look up the added paths too.
-    Ok((tables, ends::refreshed(target, at_target, added, listing_file(&ctx.journal, &job.id, "before")).await?))
+    Ok((tables, ends::refreshed(target, at_target, added_paths, listing_file(&ctx.journal, &job.id, "before")).await?))
 }
 
 /// Reads a table's pointer file into memory, and retries if the file changes meanwhile.
 ///
-/// Returns `None` if the file is empty, larger than `most_bytes` or unreadable; a read error then shows when the file
+/// Returns `None` if the file is empty, larger than `max_bytes` or unreadable; a read error then shows when the file
 /// is copied. Only transient errors are returned.
-async fn pin(mount: &OpenMount, mut row: Listed, most_bytes: u64) -> Result<Option<Pinned>, TransferError> {
+async fn pin(mount: &OpenMount, mut row: Listed, max_bytes: u64) -> Result<Option<Pinned>, TransferError> {
     let path = mount.below(&row.path);
     for attempt in 0..PIN_ATTEMPTS {
         let read = async {
@@ -98,7 +101,7 @@ async fn pin(mount: &OpenMount, mut row: Listed, most_bytes: u64) -> Result<Opti
                 row.tag = tag;
             }
             // An empty pointer is just being written in place, and a large one does not fit into memory.
-            if !(1..=most_bytes).contains(&row.size()) {
+            if !(1..=max_bytes).contains(&row.size()) {
                 return Ok(None);
             }
             mount.backend.read_listed(&path, &row.tag, row.size()).await.map(Some)
@@ -134,29 +137,32 @@ impl Live {
         job: &str,
         sources: &[OpenMount],
     ) -> Result<Vec<RelativePath>, TransferError> {
-        let mut changed = BTreeSet::new();
-        let mut mark_table_changed = |path: &RelativePath| changed.extend(self.tables.around(path).last().cloned());
+        let mut changed_tables = BTreeSet::new();
+        let mut mark_table_changed =
+            |path: &RelativePath| changed_tables.extend(self.tables.around(path).last().cloned());
         let scope = Scope::of(&self.listing, &self.at_target)?;
-        let mut rows = scope.rows(&self.listing);
-        let mut at_target = scope.rows(&self.at_target);
-        let mut recorded = journal.done_files(job, &scope);
-        while let Some(row) = rows.next()? {
+        let mut source_rows = scope.rows(&self.listing);
+        let mut target_rows = scope.rows(&self.at_target);
+        let mut journal_records = journal.done_files(job, &scope);
+        while let Some(row) = source_rows.next()? {
             // The rows that are passed over exist only at the target. Those that the journal records have left the
             // source.
-            let target_row = at_target.seek_past(&row.path, |target_row| {
-                recorded.seek(&target_row.path).map(|done| done.iter().for_each(|done| mark_table_changed(&done.path)))
+            let target_row = target_rows.seek_past(&row.path, |target_row| {
+                journal_records
+                    .seek(&target_row.path)
+                    .map(|done| done.iter().for_each(|done| mark_table_changed(&done.path)))
             })?;
             let revision = row.revision(sources[row.mount].backend.source_detail());
-            let is_copied =
-                target_row.is_some() && recorded.seek(&row.path)?.is_some_and(|done| done.source_tag == revision);
+            let is_copied = target_row.is_some()
+                && journal_records.seek(&row.path)?.is_some_and(|done| done.source_tag == revision);
             if !is_copied && !row.entry.is_directory() {
                 mark_table_changed(&row.path);
             }
         }
-        while let Some(target_row) = at_target.next()? {
-            recorded.seek(&target_row.path)?.iter().for_each(|done| mark_table_changed(&done.path));
+        while let Some(target_row) = target_rows.next()? {
+            journal_records.seek(&target_row.path)?.iter().for_each(|done| mark_table_changed(&done.path));
         }
-        Ok(changed.into_iter().collect())
+        Ok(changed_tables.into_iter().collect())
     }
 
     /// Calls `each` for every commit file that `listing` has in the changed tables.
@@ -219,28 +225,28 @@ impl Live {
     /// The result is cut off after `MAX_LOOKUPS + 1` paths, which is enough to show that there are too many to look up.
     fn merge(&self, second: &Listing, third: Option<&Listing>) -> Result<Vec<RelativePath>, TransferError> {
         let listing = &self.listing;
-        let last = third.unwrap_or(second);
-        let mut added = Vec::new();
-        // Adds or updates a row of the first listing, and records its path in `added`.
-        let mut put = |row: Listed| match listing.get(&row.path)? {
-            Some(old) if old == row => Ok(()),
-            Some(old) if old.entry.is_directory() != row.entry.is_directory() => {
+        let last_listing = third.unwrap_or(second);
+        let mut added_paths = Vec::new();
+        // Adds or updates a row of the first listing, and records its path in `added_paths`.
+        let mut put_row = |row: Listed| match listing.get(&row.path)? {
+            Some(old_row) if old_row == row => Ok(()),
+            Some(old_row) if old_row.entry.is_directory() != row.entry.is_directory() => {
                 Err(TransferError::SourceChanged { paths: vec![row.path] })
             }
             _ => {
-                added.extend((added.len() <= MAX_LOOKUPS).then(|| row.path.clone()));
+                added_paths.extend((added_paths.len() <= MAX_LOOKUPS).then(|| row.path.clone()));
                 listing.imply_above(&row.path)?;
                 listing.put(&[row])
             }
         };
 
-        // `newest` has each table for which the second listing shows a snapshot or a log. For a table with a log, the
-        // value is its newest commit.
-        let mut newest = HashMap::new();
+        // `newest_commits` has each table for which the second listing shows a snapshot or a log. For a table with a
+        // log, the value is its newest commit.
+        let mut newest_commits = HashMap::new();
         self.for_commits(second, |_, commit| {
             if matches!(commit.role, Role::Snapshot(_) | Role::Log(_)) {
-                let known = newest.entry(commit.table).or_insert(commit.role);
-                *known = commit.role.max(*known);
+                let newest_role = newest_commits.entry(commit.table).or_insert(commit.role);
+                *newest_role = commit.role.max(*newest_role);
             }
             Ok(())
         })?;
@@ -248,33 +254,42 @@ impl Live {
         let is_settled = |row: &Listed, commit: &Commit| -> Result<bool, TransferError> {
             Ok(match commit.role {
                 Role::Pointer => listing.get(&row.path)?.is_some(),
-                Role::Marker => second.get(&row.path)?.is_some() && second.get(&row.path)? == last.get(&row.path)?,
+                Role::Marker => {
+                    second.get(&row.path)?.is_some() && second.get(&row.path)? == last_listing.get(&row.path)?
+                }
                 // Delta Lake writes commits in the order of their versions, but a listing can miss one commit and show
                 // the next. An older commit is therefore kept.
-                Role::Log(_) if commit.format.name == DELTA && Some(&commit.role) < newest.get(&commit.table) => true,
+                Role::Log(_)
+                    if commit.format.name == DELTA && Some(&commit.role) < newest_commits.get(&commit.table) =>
+                {
+                    true
+                }
                 _ => second.get(&row.path)?.is_some(),
             })
         };
 
         // Add the data files and the settled commits. The other commits are deferred to the next pass.
-        let mut deferred = Vec::new();
-        for fresh in std::iter::once(second).chain(third) {
-            listing.add_report_of(fresh)?;
-            for_rows_below(fresh, &self.changed, |row| {
-                let Some(commit) = self.tables.commit(&row) else { return put(row) };
+        let mut deferred_commits = Vec::new();
+        for later_listing in std::iter::once(second).chain(third) {
+            listing.add_report_of(later_listing)?;
+            for_rows_below(later_listing, &self.changed, |row| {
+                let Some(commit) = self.tables.commit(&row) else { return put_row(row) };
                 if is_settled(&row, &commit)? {
                     // A pointer keeps its earlier row, because its newest contents may name a deferred commit.
-                    return if commit.role == Role::Pointer { Ok(()) } else { put(row) };
+                    return if commit.role == Role::Pointer { Ok(()) } else { put_row(row) };
                 }
                 // A commit cannot be deferred if the mirror has it already or the table has no other, because the pass
                 // would then remove the mirror's commit. It is reported as changing instead.
-                let is_only = matches!(commit.role, Role::Snapshot(_)) && !newest.contains_key(&commit.table);
-                if last.get(&row.path)?.is_some() && (is_only || self.at_target.get(&row.path)?.is_some()) {
+                let is_only_snapshot =
+                    matches!(commit.role, Role::Snapshot(_)) && !newest_commits.contains_key(&commit.table);
+                if last_listing.get(&row.path)?.is_some()
+                    && (is_only_snapshot || self.at_target.get(&row.path)?.is_some())
+                {
                     let why = "it changed while its table was listed";
                     listing.report(&ReportedFile::new(&row.path, FileReason::Changing, why))?;
-                    return put(row);
+                    return put_row(row);
                 }
-                deferred.push(row.path);
+                deferred_commits.push(row.path);
                 Ok(())
             })?;
         }
@@ -282,40 +297,43 @@ impl Live {
         // List each pointer file as it was when it was read into memory.
         for Pinned { row, .. } in self.tables.pinned.values() {
             // Prefer the row of the last listing, because only a listing has the time that the next pass will compare.
-            put(last.get(&row.path)?.filter(|listed| listed.tag == row.tag).unwrap_or_else(|| row.clone()))?;
+            put_row(
+                last_listing.get(&row.path)?.filter(|listed| listed.tag == row.tag).unwrap_or_else(|| row.clone()),
+            )?;
         }
-        for path in deferred {
+        for path in deferred_commits {
             listing.remove(&path)?;
             listing.prune_above(path.as_str())?;
         }
-        self.drop_gone(second, last).map(|()| added)
+        self.drop_gone(second, last_listing).map(|()| added_paths)
     }
 
-    /// Removes from the first listing the entries that the `last` listing lacks. A file that a commit may still name is
+    /// Removes from the first listing the entries that `last_listing` lacks. A file that a commit may still name is
     /// kept, so it stays in the mirror for one more pass or is reported as vanished.
-    fn drop_gone(&self, second: &Listing, last: &Listing) -> Result<(), TransferError> {
-        let mut directories = Vec::new();
+    fn drop_gone(&self, second_listing: &Listing, last_listing: &Listing) -> Result<(), TransferError> {
+        let mut vanished_directories = Vec::new();
         for_rows_below(&self.listing, &self.changed, |row| {
-            if last.get(&row.path)?.is_some() {
+            if last_listing.get(&row.path)?.is_some() {
                 return Ok(());
             } else if row.entry.is_directory() {
-                directories.push(row.path);
+                vanished_directories.push(row.path);
                 return Ok(());
             }
-            let stays = match self.tables.commit(&row).map(|commit| commit.role) {
+            let may_be_named = match self.tables.commit(&row).map(|commit| commit.role) {
                 Some(Role::Marker) => false,
                 Some(Role::Pointer) if self.tables.pinned.contains_key(&row.path) => true,
-                Some(_) => second.get(&row.path)?.is_some(),
+                Some(_) => second_listing.get(&row.path)?.is_some(),
                 None => {
-                    let below = self.tables.versioned_around(&row.path).and_then(|table| row.path.strip_prefix(table));
-                    below.is_some_and(|below| !is_temporary(below.as_str()))
+                    let path_in_table =
+                        self.tables.versioned_around(&row.path).and_then(|table| row.path.strip_prefix(table));
+                    path_in_table.is_some_and(|path_in_table| !is_temporary(path_in_table.as_str()))
                 }
             };
-            if stays { Ok(()) } else { self.listing.remove(&row.path) }
+            if may_be_named { Ok(()) } else { self.listing.remove(&row.path) }
         })?;
         // Remove the vanished directories that are now empty, innermost first.
-        for directory in directories.iter().rev().chain(&self.changed) {
-            if last.get(directory)?.is_none() && !self.listing.has_children(directory)? {
+        for directory in vanished_directories.iter().rev().chain(&self.changed) {
+            if last_listing.get(directory)?.is_none() && !self.listing.has_children(directory)? {
                 self.listing.remove(directory)?;
                 self.listing.prune_above(directory.as_str())?;
             }

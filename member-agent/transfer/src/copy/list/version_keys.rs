@@ -55,18 +55,18 @@ pub(crate) async fn select(run: &Run, version: &Listing) -> Result<bool, Transfe
     let Some((source, target)) = buckets(run) else { return Ok(false) };
     if KeptVersion::behind(&*run.sources[0].backend).is_some() {
         // A kept version is listed from its manifest, which has no raw keys. So list the copy itself to find them.
-        let copy = [OpenMount { path: RelativePath::root(), backend: source.clone() }];
+        let copy_mounts = [OpenMount { path: RelativePath::root(), backend: source.clone() }];
         let file = listing_file(&run.ctx.journal, &run.job.id, "second");
-        if let Some(listed) = if_present(Listing::of(&file, &copy, Detail::Tags).await)? {
+        if let Some(copy_listing) = if_present(Listing::of(&file, &copy_mounts, Detail::Tags).await)? {
             let version = version.clone();
-            blocking(move || version.add_raw_of(&listed)).await?;
+            blocking(move || version.add_raw_of(&copy_listing)).await?;
         }
     }
     let mut page = version.raw_page(None)?;
-    while let Some(last) = page.last() {
+    while let Some(last_row) = page.last() {
         let lookups: Vec<_> = page.iter().map(|row| keep_or_leave_out(run, &**source, version, row)).collect();
         stream::iter(lookups).buffer_unordered(CONCURRENT_LOOKUPS).try_collect::<()>().await?;
-        page = version.raw_page(Some(&last.path))?;
+        page = version.raw_page(Some(&last_row.path))?;
     }
     let must_list_again = !target.has_raw_keys() && !version.raw_page(None)?.is_empty();
     if must_list_again {
@@ -84,21 +84,21 @@ async fn keep_or_leave_out(
     row: &Listed,
 ) -> Result<(), TransferError> {
     // The key may be the marker `a/` of a directory, or an object `a` that has a directory's name. Find that directory.
-    let marked = raw_keys::marked_directory(&row.path);
-    let name = marked.clone().or_else(|| raw_keys::shadowed_path(&row.path));
-    let directory = name.as_ref().map(|name| version.get(name)).transpose()?.flatten();
+    let marked_path = raw_keys::marked_directory(&row.path);
+    let directory_path = marked_path.clone().or_else(|| raw_keys::shadowed_path(&row.path));
+    let directory = directory_path.as_ref().map(|directory_path| version.get(directory_path)).transpose()?.flatten();
     let directory = directory.filter(|row| row.entry.is_directory());
-    if name.is_some() && directory.is_none() {
+    if directory_path.is_some() && directory.is_none() {
         // The key belongs to a directory that this version does not have.
         return version.remove(&row.path);
     }
-    if let Some(directory) = directory.filter(|_| marked.is_some()) {
+    if let Some(directory) = directory.filter(|_| marked_path.is_some()) {
         // Give the directory a tag, because a non-empty tag is how a listing records that a directory has a marker.
         version.put(&[Listed { tag: row.revision(Detail::Tags), ..directory }])?;
     }
     if run.job.takes_all_keys || (!run.job.reads_earlier_version && was_copied(run, source, row).await?) {
         Ok(())
-    } else if marked.is_some() && row.size() == 0 {
+    } else if marked_path.is_some() && row.size() == 0 {
         // The key is not copied. Writing the directory later either creates a plain marker or reports this one.
         version.remove(&row.path)
     } else {
@@ -110,8 +110,10 @@ async fn keep_or_leave_out(
 /// already copied the key at its current revision.
 async fn was_copied(run: &Run, source: &dyn Reader, row: &Listed) -> Result<bool, TransferError> {
     let done = run.ctx.journal.done_file(&run.job.id, &row.path)?;
+    if done.is_some_and(|done| done.source_tag == row.revision(Detail::Tags)) {
+        return Ok(true);
+    }
     match Objects::behind(source) {
-        _ if done.is_some_and(|done| done.source_tag == row.revision(Detail::Tags)) => Ok(true),
         Some(bucket) => bucket.is_copied_key(&row.path).await,
         None => Ok(false),
     }

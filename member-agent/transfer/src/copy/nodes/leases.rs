@@ -100,23 +100,23 @@ impl Leases {
         self.machines.len().max(self.expected).max(1)
     }
 
-    /// Whether a machine may take one more transfer of `cost` bytes. A machine that works alone may hold `most_alone`
-    /// transfers. Otherwise its allowance and its memory set the limit.
-    fn has_room(&self, machine: &Machine, load: Load, cost: u64, most_alone: usize) -> bool {
-        let held = machine.held[load as usize];
-        let shares = self.shares();
-        if shares == 1 {
-            return held.count < most_alone;
+    /// Whether a machine may take one more transfer of `cost` bytes. A machine that works alone may hold
+    /// `max_solo_transfers` transfers. Otherwise its allowance and its memory set the limit.
+    fn has_room(&self, machine: &Machine, load: Load, cost: u64, max_solo_transfers: usize) -> bool {
+        let leases = machine.held[load as usize];
+        let share_count = self.shares();
+        if share_count == 1 {
+            return leases.count < max_solo_transfers;
         }
-        if held.count < MIN_LEASES {
+        if leases.count < MIN_LEASES {
             return true;
         }
         // The allowance is a fraction of this machine's share of the work, plus what quick transfers have earned.
-        let allowance = MIN_ALLOWANCE.max(self.work / shares as u64 / ROUNDS) + held.earned;
+        let allowance = MIN_ALLOWANCE.max(self.work / share_count as u64 / ROUNDS) + leases.earned;
         // Parts may exceed the allowance until the machine has its share of the streams.
-        let is_allowed =
-            held.cost + cost <= allowance || (load == Load::Part && held.count < self.streams.div_ceil(shares));
-        is_allowed && held.count < MAX_LEASES / 2 && machine.cost() + cost <= machine.memory
+        let is_allowed = leases.cost + cost <= allowance
+            || (load == Load::Part && leases.count < self.streams.div_ceil(share_count));
+        is_allowed && leases.count < MAX_LEASES / 2 && machine.cost() + cost <= machine.memory
     }
 
     /// Leases a transfer to a machine and returns that machine, or `None` if all are busy. A machine that is still

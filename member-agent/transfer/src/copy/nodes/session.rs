@@ -88,23 +88,23 @@ impl Context {
     /// reason unless that is a repeat, and tries again with back-off.
     async fn keep_asking(self: Arc<Self>, node: String) {
         let mut backoff = Backoff::new(FIRST_PAUSE, MAX_PAUSE);
-        let mut logged = None;
+        let mut last_logged_reason = None;
         loop {
             let Some(Ok(seat)) = self.stop.run_until_cancelled(self.seats.acquire()).await else { return };
             let (orders, receiver) = mpsc::channel(MESSAGE_QUEUE);
-            let ended = match self.stop.run_until_cancelled(self.start(&node, receiver)).await {
+            let session_result = match self.stop.run_until_cancelled(self.start(&node, receiver)).await {
                 Some(Ok((replies, memory))) => {
-                    logged = None;
+                    last_logged_reason = None;
                     self.take_part(&node, Connection::new(orders, &self.target, &self.transfer), replies, memory).await
                 }
                 Some(Err(why)) => Err(why),
                 None => Ok(()),
             };
             drop(seat);
-            let Err(why) = ended else { return };
-            if logged.as_ref() != Some(&why) {
+            let Err(why) = session_result else { return };
+            if last_logged_reason.as_ref() != Some(&why) {
                 tracing::warn!(node, to = self.target, why, "a node is left out of a copy");
-                logged = Some(why);
+                last_logged_reason = Some(why);
             }
             let is_stopped = self.stop.run_until_cancelled(sleep(backoff.next_delay())).await.is_none();
             if is_stopped || !self.pool.cluster.nodes().contains(&node) {
@@ -141,13 +141,14 @@ impl Context {
         let connection = Arc::new(connection);
         let machine = self.pool.join(connection.clone(), memory);
         let mut tally = Tally::default();
-        let ended = tally.follow(&connection, &mut replies, &self.stop).await;
+        let end_reason = tally.follow(&connection, &mut replies, &self.stop).await;
         self.pool.leave(machine);
-        if !matches!(ended, End::Lost(_)) && connection.send(Order::Stop) {
+        if !matches!(end_reason, End::Lost(_)) && connection.send(Order::Stop) {
             // Go on taking answers until the node hangs up, because only then have its writes ended.
-            let never = CancellationToken::new();
-            let hung_up =
-                async { while !matches!(tally.follow(&connection, &mut replies, &never).await, End::Lost(_)) {} };
+            let never_cancelled = CancellationToken::new();
+            let hung_up = async {
+                while !matches!(tally.follow(&connection, &mut replies, &never_cancelled).await, End::Lost(_)) {}
+            };
             if timeout(HANG_UP_LIMIT, hung_up).await.is_err() {
                 tracing::warn!(node, to = self.target, "a node did not stop in time, and may still write");
             }
@@ -155,7 +156,7 @@ impl Context {
         connection.close();
         let Tally { files, parts, .. } = tally;
         tracing::info!(node, to = self.target, files, parts, "a node has ended its part in a copy");
-        match ended {
+        match end_reason {
             End::Stopped => Ok(()),
             End::Failing(why) | End::Lost(why) => Err(why),
         }

@@ -83,17 +83,17 @@ fn takes_equal(pass: &Pass) -> bool {
 /// Counts the target's files that Fluvial did not write but that equal the source's files, and reports those that
 /// differ. Returns 0 unless the rules allow taking over only equal files.
 pub(crate) async fn find_equal(pass: &Arc<Pass>) -> Result<u64, TransferError> {
-    let mut after = None;
-    let mut count = 0;
+    let mut cursor = None;
+    let mut equal_count = 0;
     while takes_equal(pass) {
-        let page = pass.steps.owned_by(Owner::Other, after.as_ref())?;
-        let Some(last) = page.last() else { break };
-        after = Some(last.clone());
+        let page = pass.steps.owned_by(Owner::Other, cursor.as_ref())?;
+        let Some(last_path) = page.last() else { break };
+        cursor = Some(last_path.clone());
         let checks: Vec<_> = page.iter().map(|path| compare(pass, path)).collect();
         let outcomes: Vec<bool> = stream::iter(checks).buffered(pass.job.streams).try_collect().await?;
-        count += outcomes.into_iter().map(u64::from).sum::<u64>();
+        equal_count += outcomes.into_iter().map(u64::from).sum::<u64>();
     }
-    Ok(count)
+    Ok(equal_count)
 }
 
 /// Whether the source and the target have the same contents at `path`. If the sizes match but the contents differ, the
@@ -103,17 +103,19 @@ async fn compare(pass: &Arc<Pass>, path: &RelativePath) -> Result<bool, Transfer
     let Some((row, target_row)) = pair.filter(|(row, target_row)| row.size() == target_row.size()) else {
         return Ok(false);
     };
+    if pass.has_same_checksum(&row, &target_row) {
+        return Ok(true);
+    }
     let is_equal = match (&row.entry, &target_row.entry) {
-        _ if pass.has_same_checksum(&row, &target_row) => true,
         (Entry::File(file), Entry::File(_)) => {
             let (source, source_path) = pass.source(&row);
             let digest = match file.digest {
                 None => pass.digest_at(source, &source_path, &row.tag, file.size).await?,
-                known => known,
+                listed_digest => listed_digest,
             };
             digest.is_some() && digest == pass.digest_at(&pass.target, path, &target_row.tag, file.size).await?
         }
-        (ours, theirs) => ours == theirs,
+        (source_entry, target_entry) => source_entry == target_entry,
     };
     if !is_equal {
         pass.report(path, FileReason::Foreign, KEPT)?;
@@ -124,20 +126,20 @@ async fn compare(pass: &Arc<Pass>, path: &RelativePath) -> Result<bool, Transfer
 /// Reads the target's files whose owner is unknown, and reports and counts those that somebody else has changed.
 /// Returns 0 unless the rules keep other people's files.
 pub(crate) async fn find_changed(pass: &Arc<Pass>) -> Result<u64, TransferError> {
-    let mut after = None;
-    let mut count = 0;
+    let mut cursor = None;
+    let mut changed_count = 0;
     while keeps_foreign(pass) {
-        let page = pass.steps.owned_by(Owner::Unknown, after.as_ref())?;
-        let Some(last) = page.last() else { break };
-        after = Some(last.clone());
+        let page = pass.steps.owned_by(Owner::Unknown, cursor.as_ref())?;
+        let Some(last_path) = page.last() else { break };
+        cursor = Some(last_path.clone());
         let checks: Vec<_> = page.iter().map(|path| identify(pass, path)).collect();
         let owners: Vec<_> = stream::iter(checks).buffered(pass.job.streams).try_collect().await?;
         for (path, _) in page.iter().zip(owners).filter(|(_, owner)| *owner == Owner::Other) {
             pass.report(path, FileReason::Foreign, KEPT)?;
-            count += 1;
+            changed_count += 1;
         }
     }
-    Ok(count)
+    Ok(changed_count)
 }
 
 /// Reads a file at the target to find out whether it still has the contents that Fluvial wrote. Stores the resulting

@@ -83,17 +83,20 @@ struct OldName {
 fn record_manifest(pass: &Pass, root: Root) -> Result<(), TransferError> {
     let journal = &pass.journal;
     let job = &pass.job.id;
-    if journal.job(job)?.is_some_and(|(_, recorded, _)| recorded == Some(root)) && journal.has_progress(job)? {
+    if journal.job(job)?.is_some_and(|(_, recorded_root, _)| recorded_root == Some(root))
+        && journal.has_progress(job)?
+    {
         return Ok(());
     }
-    let mut at_target = Rows::of(&pass.at_target);
+    let mut target_rows = Rows::of(&pass.at_target);
     let mut page = Vec::new();
     for entry in walk(root, pass.blocks.getter()) {
         let (path, entry) = entry.map_err(|source| TransferError::Manifest { op: "read a copy's manifest", source })?;
         let is_same_kind = |target_row: &Listed| target_row.entry.is_directory() == entry.is_directory();
-        let Some(target_row) = at_target.seek(&path)?.filter(is_same_kind) else { continue };
+        let Some(target_row) = target_rows.seek(&path)?.filter(is_same_kind) else { continue };
         // The journal may also be ahead of the manifest, if the result of a pass was lost.
         match journal.done_file(job, &path)? {
+            // Fluvial has begun to write this path, so the manifest's entry may be out of date.
             _ if journal.has_intent(job, &path)? => {}
             // The store copied this file server-side, so the record has no digest. The manifest has since got one from
             // another copy of the version.
@@ -134,57 +137,62 @@ impl Planner<'_> {
     /// already in the mirror.
     fn count_outside(&mut self, scope: &Scope) -> Result<(), TransferError> {
         let (pass, Scope::Only(_)) = (self.pass, scope) else { return Ok(()) };
-        let all = pass.listing.sums()?;
+        let listing_totals = pass.listing.sums()?;
         let mut rows = scope.rows(&pass.listing);
-        let mut inside = Totals::default();
+        let mut scope_totals = Totals::default();
         while let Some(row) = rows.next()? {
-            inside = inside.plus(row.entry.totals());
+            scope_totals = scope_totals.plus(row.entry.totals());
         }
-        let files = all.files - inside.files;
-        self.changes.unchanged = files;
-        self.changes.previous_files = files;
-        pass.tally().unchanged += files;
-        pass.meter.reused(files, all.bytes - inside.bytes);
+        let files_outside = listing_totals.files - scope_totals.files;
+        self.changes.unchanged = files_outside;
+        self.changes.previous_files = files_outside;
+        pass.tally().unchanged += files_outside;
+        pass.meter.reused(files_outside, listing_totals.bytes - scope_totals.bytes);
         Ok(())
     }
 
     /// Decides for each entry that only the target has whether it is removed, kept or reported.
     fn plan_removals(&mut self, scope: &Scope) -> Result<(), TransferError> {
         let pass @ Pass { job, journal, .. } = self.pass;
-        let mut at_target = scope.rows(&pass.at_target);
+        let mut target_rows = scope.rows(&pass.at_target);
         let mut source_rows = scope.rows(&pass.listing);
         // Entries come in path order. Each of the next three variables is set while the loop is at or below its path.
         // A path that is a file at one end and a directory at the other.
-        let mut conflict = None;
+        let mut conflict_path = None;
         // A path that has been reported as somebody else's, so that its contents need no rows in the report.
-        let mut foreign = None;
+        let mut foreign_path = None;
         // A path that the source could not list.
-        let mut unknown = None;
+        let mut unlisted_path = None;
         let has_report = pass.listing.has_report()?;
         let mut retained = Retained::new(pass)?;
-        while let Some(target_row) = at_target.next()? {
+        while let Some(target_row) = target_rows.next()? {
             let path = &target_row.path;
             let is_directory = target_row.entry.is_directory();
-            [&mut conflict, &mut foreign, &mut unknown].into_iter().for_each(|top| clear_if_outside(top, path));
-            let row = source_rows.seek(path)?;
-            let reported = if has_report && unknown.is_none() { pass.listing.reported(path)? } else { None };
-            if reported.is_some_and(|reason| reason.is_failure() || (row.is_none() && job.mode.is_in_place())) {
-                unknown = Some(path.clone());
+            [&mut conflict_path, &mut foreign_path, &mut unlisted_path]
+                .into_iter()
+                .for_each(|top| clear_if_outside(top, path));
+            let source_row = source_rows.seek(path)?;
+            let reported_reason =
+                if has_report && unlisted_path.is_none() { pass.listing.reported(path)? } else { None };
+            if reported_reason
+                .is_some_and(|reason| reason.is_failure() || (source_row.is_none() && job.mode.is_in_place()))
+            {
+                unlisted_path = Some(path.clone());
             }
 
             // Skip the entries that the source has too, and note where a file and a directory conflict.
-            match row {
-                Some(row) if row.entry.is_directory() == is_directory => continue,
+            match source_row {
+                Some(source_row) if source_row.entry.is_directory() == is_directory => continue,
                 _ if verbatim::stays(pass, &target_row)? => {
                     retained.add(&target_row)?;
                     continue;
                 }
-                Some(_) => conflict = Some(path.clone()),
-                None if raw_keys::is_raw(path) => conflict = verbatim::obstructed_file(pass, path)?,
+                Some(_) => conflict_path = Some(path.clone()),
+                None if raw_keys::is_raw(path) => conflict_path = verbatim::obstructed_file(pass, path)?,
                 None => {}
             }
             // An entry that the source could not list may still exist there, so it is not removed.
-            if unknown.is_some() || (job.is_volume && path.components().next() == Some(LOST_AND_FOUND)) {
+            if unlisted_path.is_some() || (job.is_volume && path.components().next() == Some(LOST_AND_FOUND)) {
                 retained.add(&target_row)?;
                 continue;
             }
@@ -198,28 +206,28 @@ impl Planner<'_> {
                 || journal.has_intent(&job.id, path)?
                 || verbatim::is_own_marker(pass, &target_row)?;
             // A filter does not protect a directory that is in the way of a file, only the files inside it.
-            let is_excluded = !(is_directory && conflict.is_some()) && retained.is_excluded(&target_row);
+            let is_excluded = !(is_directory && conflict_path.is_some()) && retained.is_excluded(&target_row);
             if is_excluded || (is_ours && job.mode.removes_nothing()) {
                 retained.add(&target_row)?;
-                conflict.iter().try_for_each(|top| pass.report(top, FileReason::Refused, NOT_REMOVED))?;
+                conflict_path.iter().try_for_each(|top| pass.report(top, FileReason::Refused, NOT_REMOVED))?;
             } else if is_ours {
-                self.remove_own(&target_row, done.as_ref(), conflict.is_some(), &mut retained)?;
-            } else if job.mode.is_exact() && !self.in_tables.is_exempt(&target_row, conflict.is_some()) {
-                self.in_tables.remove(&target_row, conflict.is_some(), &mut self.changes)?;
+                self.remove_own(&target_row, done.as_ref(), conflict_path.is_some(), &mut retained)?;
+            } else if job.mode.is_exact() && !self.in_tables.is_exempt(&target_row, conflict_path.is_some()) {
+                self.in_tables.remove(&target_row, conflict_path.is_some(), &mut self.changes)?;
                 if is_directory {
-                    self.note_directory_removal(path, conflict.is_some(), &mut retained)?;
+                    self.note_directory_removal(path, conflict_path.is_some(), &mut retained)?;
                 }
-            } else if let Some(top) = &conflict {
+            } else if let Some(top) = &conflict_path {
                 pass.report(top, FileReason::Refused, OBSTRUCTED)?;
             } else if job.mode.is_in_place() {
                 if job.mode.is_exact() {
                     retained.add(&target_row)?;
                 }
                 let fate = self.in_tables.add(&target_row, &mut self.changes)?;
-                if fate != Fate::Removed && foreign.is_none() {
+                if fate != Fate::Removed && foreign_path.is_none() {
                     let why = if fate == Fate::Stays { foreign_in_tables::STAYS } else { FOREIGN };
                     pass.report(path, FileReason::Foreign, why)?;
-                    foreign = Some(target_row.path);
+                    foreign_path = Some(target_row.path);
                 }
             }
         }
@@ -268,38 +276,38 @@ impl Planner<'_> {
     /// cannot take are reported instead.
     fn plan_writes(&mut self, scope: &Scope) -> Result<(), TransferError> {
         let pass = self.pass;
-        let mut rows = scope.rows(&pass.listing);
-        let mut at_target = scope.rows(&pass.at_target);
+        let mut source_rows = scope.rows(&pass.listing);
+        let mut target_rows = scope.rows(&pass.at_target);
         let has_report = pass.listing.has_report()?;
         let target_has_report = pass.at_target.has_report()?;
-        let mut recorded = pass.journal.done_files(&pass.job.id, scope);
+        let mut journal_records = pass.journal.done_files(&pass.job.id, scope);
         let mut page = Vec::new();
         // Set while the loop is inside a directory that cannot be written. Everything in it is refused too.
-        let mut obstructed = None;
-        while let Some(row) = rows.next()? {
-            clear_if_outside(&mut obstructed, &row.path);
-            let listed = at_target.seek(&row.path)?;
+        let mut refused_directory = None;
+        while let Some(row) = source_rows.next()? {
+            clear_if_outside(&mut refused_directory, &row.path);
+            let target_entry = target_rows.seek(&row.path)?;
             let is_directory = row.entry.is_directory();
-            let reported = if has_report { pass.listing.reported(&row.path)? } else { None };
+            let reported_reason = if has_report { pass.listing.reported(&row.path)? } else { None };
             // A special file at the target blocks a directory of the same name, unless its removal is planned. Such a
             // file is only in the report of the target's listing.
-            let is_hidden = is_directory
+            let is_behind_special_file = is_directory
                 && target_has_report
-                && listed.is_none()
+                && target_entry.is_none()
                 && pass.at_target.reported(&row.path)?.is_some()
                 && !pass.steps.is_obstructed(&row.path)?;
-            let is_blocked = is_hidden || (has_report && is_key_in_refused_directory(pass, &row.path)?);
-            if obstructed.is_some() || is_blocked || reported == Some(FileReason::Refused) {
-                if reported != Some(FileReason::Refused) {
+            let is_blocked = is_behind_special_file || (has_report && is_key_in_refused_directory(pass, &row.path)?);
+            if refused_directory.is_some() || is_blocked || reported_reason == Some(FileReason::Refused) {
+                if reported_reason != Some(FileReason::Refused) {
                     pass.report(&row.path, FileReason::Refused, OBSTRUCTED)?;
                 }
-                obstructed.get_or_insert(row.path);
+                refused_directory.get_or_insert(row.path);
                 continue;
             }
 
             // Decide whether the entry must be written, unless the target refuses its name.
-            let target_row = listed.filter(|target_row| target_row.entry.is_directory() == is_directory);
-            let done = if target_row.is_some() { recorded.seek(&row.path)? } else { None };
+            let target_row = target_entry.filter(|target_row| target_row.entry.is_directory() == is_directory);
+            let done = if target_row.is_some() { journal_records.seek(&row.path)? } else { None };
             let refusal = if target_row.is_none() { pass.target.refuses_name(&row.path) } else { None };
             let needs_write = match refusal {
                 // An object store needs no object for a directory that has contents, so its name is not refused here.
@@ -308,12 +316,12 @@ impl Planner<'_> {
                     pass.report(&row.path, FileReason::Refused, &why).map(|()| false)?
                 }
                 _ if is_directory => {
-                    if target_row.is_none() && reported.is_none() {
+                    if target_row.is_none() && reported_reason.is_none() {
                         self.name_if_empty(&pass.listing, &row.path, FileReason::Added)?;
                     }
                     self.plan_directory(&row, target_row, done)?
                 }
-                _ => self.plan_file(&row, target_row, done, reported.is_some_and(FileReason::is_failure))?,
+                _ => self.plan_file(&row, target_row, done, reported_reason.is_some_and(FileReason::is_failure))?,
             };
             if needs_write {
                 page.push(row);
@@ -369,8 +377,8 @@ impl Planner<'_> {
         has_failed: bool,
     ) -> Result<bool, TransferError> {
         let pass = self.pass;
-        let previous = pass.in_previous(&row.path)?;
-        self.in_previous += u64::from(previous.is_some());
+        let previous_record = pass.in_previous(&row.path)?;
+        self.in_previous += u64::from(previous_record.is_some());
         // A recorded intent to write the path also makes the file Fluvial's, because the process may have been killed
         // between writing the file and recording it.
         let is_ours = done.is_some() || (target_row.is_some() && pass.journal.has_intent(&pass.job.id, &row.path)?);
@@ -378,9 +386,9 @@ impl Planner<'_> {
         let is_intact =
             |done: &DoneFile| target_row.as_ref().is_some_and(|target_row| target_row.tag == done.target_tag);
         let is_unchanged = |done: &DoneFile| pass.is_unchanged(row, done);
-        let same_size = target_row.as_ref().filter(|target_row| target_row.size() == row.size());
+        let same_size_row = target_row.as_ref().filter(|target_row| target_row.size() == row.size());
         let is_copied = done.as_ref().is_some_and(|done| is_unchanged(done) && is_intact(done));
-        let is_in_previous = !pass.job.mode.is_in_place() && previous.as_ref().is_some_and(is_unchanged);
+        let is_in_previous = !pass.job.mode.is_in_place() && previous_record.as_ref().is_some_and(is_unchanged);
 
         // A file that the source cannot provide is skipped, unless a copy has it already.
         if has_failed && !(is_copied || is_in_previous) {
@@ -399,8 +407,8 @@ impl Planner<'_> {
         }
         // A check by checksums reads only the files whose size or tag shows a change.
         let looks_whole = (pass.job.mode, pass.job.verify) == (Mode::Check, Verify::Checksum)
-            && same_size.is_some()
-            && previous.as_ref().is_none_or(is_intact);
+            && same_size_row.is_some()
+            && previous_record.as_ref().is_none_or(is_intact);
         // A pass that reads everything again can skip links, except in a bucket. There, a link and a file with the same
         // bytes have the same tag, and differ only in their metadata.
         let may_differ_unseen = matches!(row.entry, Entry::File(_)) || pass.target.keeps_attributes();
@@ -412,7 +420,7 @@ impl Planner<'_> {
         }
 
         // The file needs work. Count it as reused from the previous copy, to be compared, changed or new.
-        match same_size {
+        match same_size_row {
             _ if is_in_previous => {
                 self.changes.unchanged += 1;
                 self.estimate.take_from_previous(row);
@@ -420,7 +428,7 @@ impl Planner<'_> {
             Some(target_row) if is_copied || !done.as_ref().is_some_and(is_intact) => {
                 self.count_comparison(row, target_row, done.as_ref())?;
             }
-            _ if target_row.is_some() || previous.is_some() => self.count(row, FileReason::Changed, "")?,
+            _ if target_row.is_some() || previous_record.is_some() => self.count(row, FileReason::Changed, "")?,
             _ => self.count_new_path(row)?,
         }
         if let Some(target_row) = target_row {
@@ -533,11 +541,11 @@ impl Planner<'_> {
         };
         for resemblance in resemblances.into_iter().flatten() {
             if pass.steps.plan_rename(&row.path, resemblance)?
-                && let Some(old) = pass.steps.old_name(&row.path)?
+                && let Some(old_path) = pass.steps.old_name(&row.path)?
             {
                 self.changes.removed -= 1;
-                pass.listing.clear_report(&old)?;
-                return Ok(Some(OldName { path: old, is_likely: !matches!(resemblance, Resemblance::Size(_)) }));
+                pass.listing.clear_report(&old_path)?;
+                return Ok(Some(OldName { path: old_path, is_likely: !matches!(resemblance, Resemblance::Size(_)) }));
             }
         }
         Ok(None)
@@ -552,12 +560,13 @@ impl Planner<'_> {
         reason: FileReason,
     ) -> Result<(), TransferError> {
         let pass @ Pass { job, sources, target, .. } = self.pass;
-        let has_folder = || {
+        let is_either_end_a_folder = || {
             target.capabilities().has_directories()
                 || sources.iter().any(|mount| mount.backend.capabilities().has_directories())
         };
-        let is_wanted = (job.dry_run || job.names_changes) && job.mode.is_in_place() && has_folder();
-        if !is_wanted || listing.has_children(directory)? {
+        let names_directories =
+            (job.dry_run || job.names_changes) && job.mode.is_in_place() && is_either_end_a_folder();
+        if !names_directories || listing.has_children(directory)? {
             return Ok(());
         }
         if job.dry_run { pass.report(directory, reason, EMPTY) } else { pass.name_change(directory, reason, EMPTY) }

@@ -52,27 +52,36 @@ pub(crate) async fn relayed_percent(pass: &Arc<Pass>) -> Result<Option<u64>, Tra
 /// Chooses the slices to sample, at evenly spaced positions in the bytes of all planned writes.
 fn choose(pass: &Pass) -> Result<Vec<Slice>, TransferError> {
     let total_bytes = pass.steps.writes.sums()?.bytes;
-    let (count, length) = slice_count_and_length(total_bytes);
+    let (slice_count, slice_length) = slice_count_and_length(total_bytes);
     let mut slices: Vec<Slice> = Vec::new();
-    if count == 0 {
+    if slice_count == 0 {
         return Ok(slices);
     }
-    let step = total_bytes.div_ceil(count);
+    let sample_spacing = total_bytes.div_ceil(slice_count);
     let mut rows = Rows::of(&pass.steps.writes);
     // The distance in bytes from the beginning of the current file to the next position to sample.
-    let mut ahead = step / 2;
+    let mut next_position = sample_spacing / 2;
     while let Some(row) = rows.next()? {
         let size = row.entry.totals().bytes;
-        while ahead < size {
+        while next_position < size {
             // Round the position down to a multiple of the slice length.
-            let offset = ahead / length * length;
+            let offset = next_position / slice_length * slice_length;
             match slices.last_mut() {
-                Some(last) if last.file.path == row.path && last.offset == offset => last.weight += 1,
-                _ => slices.push(Slice { file: row.clone(), offset, length: length.min(size - offset), weight: 1 }),
+                Some(last_slice) if last_slice.file.path == row.path && last_slice.offset == offset => {
+                    last_slice.weight += 1;
+                }
+                _ => {
+                    slices.push(Slice {
+                        file: row.clone(),
+                        offset,
+                        length: slice_length.min(size - offset),
+                        weight: 1,
+                    });
+                }
             }
-            ahead += step;
+            next_position += sample_spacing;
         }
-        ahead -= size;
+        next_position -= size;
     }
     // Drop the slices of files that no source has, which cannot be read.
     slices.retain(|slice| slice.file.mount != Listed::NOWHERE);

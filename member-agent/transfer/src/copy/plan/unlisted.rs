@@ -78,9 +78,9 @@ fn is_removable(pass: &Pass, entry: &ReportedFile, row: Option<&Listed>) -> Resu
     // No removal is needed if a file of the source replaces the entry, or if the entry is the marker of a directory
     // that the source has.
     let is_replaced = row.is_some_and(|row| !row.entry.is_directory());
-    let marked =
+    let marked_directory =
         entry.path.strip_suffix('/').map(|directory| pass.listing.entry_named(directory)).transpose()?.flatten();
-    if !is_removable_kind || is_replaced || marked.is_some() {
+    if !is_removable_kind || is_replaced || marked_directory.is_some() {
         return Ok(false);
     }
     for directory in directories_around(&entry.path) {

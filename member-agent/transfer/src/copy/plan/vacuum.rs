@@ -58,21 +58,25 @@ pub(crate) async fn excuse(
         let tables = source_tables.clone();
         planned.vacuumed += pass.blocking(move |pass| foreign_in_tables(pass, &tables)).await?;
     }
-    let mut doubtful = Vec::new();
+    let mut doubtful_paths = Vec::new();
     for table in pass.blocking(move |pass| losing_tables(pass, &source_tables)).await? {
         let evidence = if rules.max_delete.is_none() { Some(read_evidence(pass, &table).await?) } else { None };
         for target_row in table.removals {
-            match &evidence {
-                _ if pass.steps.owner(&target_row.path)? == Owner::Other => {}
-                Some(evidence) if evidence.is_routine(&target_row.path) => planned.vacuumed += 1,
-                _ => doubtful.push(target_row.path),
+            if pass.steps.owner(&target_row.path)? == Owner::Other {
+                continue;
+            }
+            if evidence.as_ref().is_some_and(|evidence| evidence.is_routine(&target_row.path)) {
+                planned.vacuumed += 1;
+            } else {
+                doubtful_paths.push(target_row.path);
             }
         }
     }
-    let count = doubtful.len() as u64;
-    let without_doubtful = Changes { removed: planned.removed.saturating_sub(count), doubtful: count, ..*planned };
+    let doubtful_count = doubtful_paths.len() as u64;
+    let without_doubtful =
+        Changes { removed: planned.removed.saturating_sub(doubtful_count), doubtful: doubtful_count, ..*planned };
     if rules.defers_doubtful && removes_too_many(planned) && !removes_too_many(&without_doubtful) {
-        pass.blocking(move |pass| doubtful.iter().try_for_each(|path| defer(pass, path))).await?;
+        pass.blocking(move |pass| doubtful_paths.iter().try_for_each(|path| defer(pass, path))).await?;
         *planned = without_doubtful;
     }
     Ok(())
@@ -107,7 +111,8 @@ fn losing_tables(pass: &Pass, tables: &Tables) -> Result<Vec<Losing>, TransferEr
     if tables.is_empty() {
         return Ok(Vec::new());
     }
-    remove::for_files(pass, false, |target_row| {
+    let early = false;
+    remove::for_files(pass, early, |target_row| {
         if let Some(table) = tables.versioned_around(&target_row.path)
             && pass.steps.is_counted_loss(&target_row.path)?
         {
@@ -115,7 +120,7 @@ fn losing_tables(pass: &Pass, tables: &Tables) -> Result<Vec<Losing>, TransferEr
         }
         Ok(())
     })?;
-    let mut losing = Vec::new();
+    let mut affected_tables = Vec::new();
     for (table, removals) in removals {
         let mut commits = Vec::new();
         for_rows_below(&pass.listing, std::slice::from_ref(&table), |row| {
@@ -124,12 +129,13 @@ fn losing_tables(pass: &Pass, tables: &Tables) -> Result<Vec<Losing>, TransferEr
             Ok(())
         })?;
         commits.sort_by_key(|(_, commit)| std::cmp::Reverse(commit.role.version()));
-        let newest_removed = removals.iter().filter_map(|target_row| tables.commit(target_row)?.role.version()).max();
-        if commits.first().is_some_and(|(_, newest)| newest.role.version() >= newest_removed) {
-            losing.push(Losing { removals, commits });
+        let newest_removed_version =
+            removals.iter().filter_map(|target_row| tables.commit(target_row)?.role.version()).max();
+        if commits.first().is_some_and(|(_, newest)| newest.role.version() >= newest_removed_version) {
+            affected_tables.push(Losing { removals, commits });
         }
     }
-    Ok(losing)
+    Ok(affected_tables)
 }
 
 /// What a table's commits say about its files.
@@ -172,14 +178,15 @@ impl Evidence {
 /// for Delta Lake and Lance.
 async fn read_evidence(pass: &Pass, table: &Losing) -> Result<Evidence, TransferError> {
     let snapshot = table.commits.iter().find(|(_, commit)| matches!(commit.role, Role::Snapshot(_)));
-    let (_, newest) = &table.commits[0];
-    let data = match (newest.format.name, snapshot) {
+    let (_, newest_commit) = &table.commits[0];
+    let data = match (newest_commit.format.name, snapshot) {
         (DELTA, _) => {
             let logs =
                 table.commits.iter().filter(|(_, commit)| matches!(commit.role, Role::Log(_))).map(|(row, _)| row);
             // Read the newest log entries, up to `MAX_COMMITS` of them and `MAX_BYTES` in total.
-            let mut room = MAX_BYTES;
-            let fits = |row: &&Listed| room.checked_sub(row.size()).map(|left| room = left).is_some();
+            let mut remaining_bytes = MAX_BYTES;
+            let fits =
+                |row: &&Listed| remaining_bytes.checked_sub(row.size()).map(|left| remaining_bytes = left).is_some();
             let reads: Vec<_> = logs.take(MAX_COMMITS).take_while(fits).map(|row| read(pass, row)).collect();
             let logs: Vec<_> = stream::iter(reads).buffered(CONCURRENT_READS).try_collect().await?;
             Data::Removed(removed_by(logs.iter().rev().flatten()))

@@ -43,7 +43,7 @@ pub(crate) fn begin(pass: &Pass, at_target: &Listing, unsettled: &[RelativePath]
 /// as equal unless the report says that the target lacks it.
 pub(crate) fn finish(
     pass: &Pass,
-    at_target: &Listing,
+    target_listing: &Listing,
     mut account: Account,
     report: CopyReport,
 ) -> Result<CopyReport, TransferError> {
@@ -55,7 +55,7 @@ pub(crate) fn finish(
             return Ok(());
         }
         let row = pass.listing.entry_named(&file.path)?;
-        let target_row = at_target.entry_named(&file.path)?;
+        let target_row = target_listing.entry_named(&file.path)?;
         if is_refused_removal(file.reason, row.as_ref(), target_row.as_ref()) {
             return Ok(());
         }
@@ -71,9 +71,9 @@ pub(crate) fn finish(
         // The entry is outdated if the target still has something under its name. For a key that is not a valid path,
         // the target's listing uses an escaped path, so look there too.
         let may_be_key = file.reason == FileReason::Unsupported || (is_listed && file.reason.is_failure());
-        let has_key = may_be_key && at_target.get_raw(&file.path)?.is_some();
+        let has_key = may_be_key && target_listing.get_raw(&file.path)?.is_some();
         let has_entry = has_key || target_row.is_some_and(|target_row| !target_row.entry.is_directory());
-        let has_unlisted = at_target.reason_of(&file.path)? == Some(FileReason::Unsupported);
+        let has_unlisted = target_listing.reason_of(&file.path)? == Some(FileReason::Unsupported);
         account.outdated += u64::from(has_entry || has_unlisted);
         Ok(())
     })?;
@@ -92,11 +92,11 @@ pub(crate) fn finish(
 
 /// Reports the files whose attributes the target dropped in earlier runs and passes, as recorded in the journal.
 pub(crate) fn report_losses(pass: &Pass) -> Result<(), TransferError> {
-    let mut after = None;
+    let mut cursor = None;
     loop {
-        let page = pass.journal.losses(&pass.job.id, after.as_ref())?;
-        let Some((last, _)) = page.last() else { return Ok(()) };
-        after = Some(last.clone());
+        let page = pass.journal.losses(&pass.job.id, cursor.as_ref())?;
+        let Some((last_path, _)) = page.last() else { return Ok(()) };
+        cursor = Some(last_path.clone());
         for (path, message) in page {
             // If a dry run has reported the file, the real pass would write it again, which may restore its attributes.
             let is_planned = pass.job.dry_run && pass.listing.reported(&path)?.is_some();
@@ -131,9 +131,9 @@ impl Extras<'_> {
         let path = &target_row.path;
         let is_directory = target_row.entry.is_directory();
         self.enclosing.retain(|(directory, _)| path.strip_prefix(directory).is_some());
-        let own_row = listing.reported(path)?;
+        let reported_reason = listing.reported(path)?;
         // Whether the source has this entry, but it was not copied. `finish` counts such entries.
-        let is_lacking = own_row
+        let is_lacking = reported_reason
             .is_some_and(|reason| Class::of(reason).is_lacking() && !is_refused_removal(reason, row, Some(target_row)))
             || (row.is_none() && raw_keys::is_raw(path) && listing.has_left_out(path)?)
             || verbatim::is_copy_of_failed_file(self.pass, path)?;
@@ -142,7 +142,7 @@ impl Extras<'_> {
             // covers them. That does not apply if the row is only about an object of the same name.
             let hides_entries =
                 |reason: &FileReason| is_directory && is_lacking && (row.is_none() || reason.is_failure());
-            self.enclosing.extend(own_row.filter(hides_entries).map(|reason| (path.clone(), reason)));
+            self.enclosing.extend(reported_reason.filter(hides_entries).map(|reason| (path.clone(), reason)));
             return Ok(());
         }
         if is_directory && job.is_volume && path.as_str() == LOST_AND_FOUND {
@@ -154,7 +154,7 @@ impl Extras<'_> {
             return Ok(());
         }
 
-        let (reason, message) = self.classify(target_row, own_row)?;
+        let (reason, message) = self.classify(target_row, reported_reason)?;
         let has_children = is_directory && self.at_target.has_children(path)?;
         if !is_directory {
             self.account.add(Class::of(reason), 1);
@@ -163,12 +163,13 @@ impl Extras<'_> {
         }
         // A cutover excludes from the dataset every path that the report calls foreign, with everything below it. So a
         // directory that merely holds foreign files gets no row, and those files are named one by one.
-        let needs_row =
-            own_row.is_none() && !(has_children && reason == FileReason::Foreign) && !self.is_covered(path, reason)?;
+        let needs_row = reported_reason.is_none()
+            && !(has_children && reason == FileReason::Foreign)
+            && !self.is_covered(path, reason)?;
         if needs_row {
             self.pass.report(path, reason, message)?;
         }
-        if has_children && (needs_row || own_row == Some(reason)) {
+        if has_children && (needs_row || reported_reason == Some(reason)) {
             self.enclosing.push((path.clone(), reason));
         }
         Ok(())
@@ -212,13 +213,13 @@ impl Extras<'_> {
         // The row may be out of date, because this pass may have written a file in the entry's place.
         let is_replaced =
             self.at_target.entry_named(&file.path)?.is_some_and(|target_row| !target_row.entry.is_directory());
-        let is_volumes_own = self.pass.job.is_volume && file.path == LOST_AND_FOUND;
-        if file.reason != FileReason::Unsupported || is_replaced || is_volumes_own {
+        let is_lost_and_found = self.pass.job.is_volume && file.path == LOST_AND_FOUND;
+        if file.reason != FileReason::Unsupported || is_replaced || is_lost_and_found {
             return Ok(());
         }
         self.account.target += 1;
-        let own_row = self.pass.listing.reason_of(&file.path)?;
-        if own_row.is_some_and(|reason| Class::of(reason).is_lacking()) {
+        let reported_reason = self.pass.listing.reason_of(&file.path)?;
+        if reported_reason.is_some_and(|reason| Class::of(reason).is_lacking()) {
             return Ok(());
         }
         let (reason, message) = if self.filters.excludes_key(&skipped::name_for_filters(file)) {
@@ -229,7 +230,7 @@ impl Extras<'_> {
             (FileReason::Foreign, FOREIGN)
         };
         self.account.add(Class::of(reason), 1);
-        if own_row.is_none() {
+        if reported_reason.is_none() {
             self.pass.listing.report(&ReportedFile::new(&file.path, reason, message))?;
         }
         Ok(())

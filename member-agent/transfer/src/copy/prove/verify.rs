@@ -31,24 +31,25 @@ pub(crate) struct Verified {
 pub(crate) fn manifest(
     pass: &Pass,
     last_pass: Option<Manifests>,
-    at_target: &Listing,
+    target_listing: &Listing,
     is_complete: bool,
 ) -> Result<Verified, TransferError> {
     let blocks = &pass.blocks;
-    let scope = Scope::of(&pass.listing, at_target)?;
+    let scope = Scope::of(&pass.listing, target_listing)?;
     // If only some paths have changed, try to patch the last pass's manifests instead of building new ones.
-    if let (Some(last), Scope::Only(paths)) = (last_pass, &scope) {
+    if let (Some(last_manifests), Scope::Only(paths)) = (last_pass, &scope) {
         let mut edits: Vec<Edit> = paths.iter().map(|path| (path.clone(), None)).collect();
         let mut listed_edits = edits.clone();
-        let unsettled = compare(pass, at_target, &scope, is_complete, |path, entry, as_listed| {
-            let at = paths.partition_point(|other| other < path);
-            edits[at].1 = Some(entry);
-            listed_edits[at].1 = Some(as_listed);
+        let unsettled = compare(pass, target_listing, &scope, is_complete, |path, entry, scanned_entry| {
+            let index = paths.partition_point(|other| other < path);
+            edits[index].1 = Some(entry);
+            listed_edits[index].1 = Some(scanned_entry);
             Ok(())
         })?;
-        if let Some((manifest, listed)) = blocks.patch(last.root, &edits).zip(blocks.patch(last.listed, &listed_edits))
+        if let Some((manifest, listed_manifest)) =
+            blocks.patch(last_manifests.root, &edits).zip(blocks.patch(last_manifests.listed, &listed_edits))
         {
-            return Ok(Verified { manifest, listed_root: listed.root, unsettled });
+            return Ok(Verified { manifest, listed_root: listed_manifest.root, unsettled });
         }
     }
     // Build both manifests from scratch. The blocks of the one that a scan would compute are stored only if the next
@@ -57,8 +58,8 @@ pub(crate) fn manifest(
     blocks.in_batches(|put| {
         let mut tree = TreeBuilder::new(|_, bytes: Vec<u8>| put(bytes));
         let mut listed_tree = TreeBuilder::new(|_, bytes: Vec<u8>| if is_patched_next { put(bytes) } else { Ok(()) });
-        let unsettled = compare(pass, at_target, &Scope::All, is_complete, |path, entry, as_listed| {
-            tree.push(path, entry).and_then(|()| listed_tree.push(path, as_listed)).map_err(built)
+        let unsettled = compare(pass, target_listing, &Scope::All, is_complete, |path, entry, scanned_entry| {
+            tree.push(path, entry).and_then(|()| listed_tree.push(path, scanned_entry)).map_err(built)
         })?;
         Ok(Verified {
             manifest: tree.finish().map_err(built)?,
@@ -68,19 +69,19 @@ pub(crate) fn manifest(
     })
 }
 
-/// Whether the target's directory has the `wanted` mode. Always true for files, and for targets without real
+/// Whether the target's directory has the mode of `wanted_entry`. Always true for files, and for targets without real
 /// directories.
 ///
 /// A directory that this pass wrote may keep its owner's permissions until the commit. It is accepted, and its final
-/// mode is entered in `at_target`.
+/// mode is entered in `target_listing`.
 fn has_mode(
     pass: &Pass,
-    at_target: &Listing,
+    target_listing: &Listing,
     row: &Listed,
     target_row: &Listed,
-    wanted: &Entry,
+    wanted_entry: &Entry,
 ) -> Result<bool, TransferError> {
-    let (&Entry::Directory { mode }, true) = (wanted, pass.target.capabilities().has_directories()) else {
+    let (&Entry::Directory { mode }, true) = (wanted_entry, pass.target.capabilities().has_directories()) else {
         return Ok(true);
     };
     let entry = Entry::Directory { mode: final_mode(pass, mode) };
@@ -88,26 +89,26 @@ fn has_mode(
         && target_row.entry == (Entry::Directory { mode: mode | OWNER })
         && pass.steps.writes.get(&target_row.path)?.is_some()
     {
-        return at_target.put(&[Listed { entry, ..target_row.clone() }]).map(|()| true);
+        return target_listing.put(&[Listed { entry, ..target_row.clone() }]).map(|()| true);
     }
     Ok(target_row.entry == entry || pass.may_be_default_mode(row, mode))
 }
 
 /// Compares the target with the journal and the source, and returns the paths to check again in the next pass.
-/// `verified` receives each entry of the manifest, and the entry that a scan would find.
+/// `on_verified` receives each entry of the manifest, and the entry that a scan would find.
 fn compare(
     pass: &Pass,
-    at_target: &Listing,
+    target_listing: &Listing,
     scope: &Scope,
     is_complete: bool,
-    mut verified: impl FnMut(&RelativePath, Entry, Entry) -> Result<(), TransferError>,
+    mut on_verified: impl FnMut(&RelativePath, Entry, Entry) -> Result<(), TransferError>,
 ) -> Result<Vec<RelativePath>, TransferError> {
     let Pass { job, journal, listing, .. } = pass;
-    let unsettled = RefCell::new(Vec::new());
+    let unsettled_paths = RefCell::new(Vec::new());
     let check_again = |path: &RelativePath| {
-        let mut unsettled = unsettled.borrow_mut();
-        if unsettled.len() <= MAX_CHANGES {
-            unsettled.push(path.clone());
+        let mut unsettled_paths = unsettled_paths.borrow_mut();
+        if unsettled_paths.len() <= MAX_CHANGES {
+            unsettled_paths.push(path.clone());
         }
     };
     let mut missing = Vec::new();
@@ -134,7 +135,7 @@ fn compare(
     };
 
     // Handles an entry of the source that the target lacks.
-    let mut not_found = |row: Listed| {
+    let mut note_missing = |row: Listed| {
         check_again(&row.path);
         // In an object store, a directory does not exist if all of its files were left out.
         if listing.has_children(&row.path)? {
@@ -144,19 +145,19 @@ fn compare(
         }
     };
     // The target's listing, the source's listing and the journal are all in path order, and are read side by side.
-    let mut target_entries = scope.rows(at_target);
+    let mut target_entries = scope.rows(target_listing);
     let mut source_rows = scope.rows(listing);
-    let mut recorded = journal.done_files(&job.id, scope);
+    let mut journal_records = journal.done_files(&job.id, scope);
     while let Some(target_row) = target_entries.next()? {
-        let row = source_rows.seek_past(&target_row.path, &mut not_found)?;
+        let row = source_rows.seek_past(&target_row.path, &mut note_missing)?;
         // A record counts only while the target still has the entry that was written.
-        let done = recorded.seek(&target_row.path)?.filter(|done| {
+        let done = journal_records.seek(&target_row.path)?.filter(|done| {
             if done.entry.is_directory() { target_row.entry.is_directory() } else { done.target_tag == target_row.tag }
         });
         // Unless the source, the journal and the target all agree, the next pass must look at this path again.
         match (&row, &done) {
             (Some(row), Some(done))
-                if pass.is_unchanged(row, done) && has_mode(pass, at_target, row, &target_row, &done.entry)? => {}
+                if pass.is_unchanged(row, done) && has_mode(pass, target_listing, row, &target_row, &done.entry)? => {}
             _ => check_again(&target_row.path),
         }
         match done {
@@ -165,16 +166,16 @@ fn compare(
             Some(_) if raw_keys::is_raw(&target_row.path) => {}
             None if row.is_none() && raw_keys::marked_directory(&target_row.path).is_some() => {}
             Some(done) if row.is_some() || !is_complete => {
-                let as_listed = row.filter(|row| pass.has_listed_metadata(row)).map(|row| row.entry);
-                let as_listed = as_listed.unwrap_or_else(|| done.entry.without_digest());
-                verified(&target_row.path, done.entry, as_listed)?;
+                let scanned_entry = row.filter(|row| pass.has_listed_metadata(row)).map(|row| row.entry);
+                let scanned_entry = scanned_entry.unwrap_or_else(|| done.entry.without_digest());
+                on_verified(&target_row.path, done.entry, scanned_entry)?;
             }
             _ if row.is_some() => note_difference(&mut different, target_row.path, FileReason::Different)?,
             _ => note_difference(&mut extra, target_row.path, FileReason::Foreign)?,
         }
     }
     while let Some(row) = source_rows.next()? {
-        not_found(row)?;
+        note_missing(row)?;
     }
     if !(missing.is_empty() && extra.is_empty() && different.is_empty()) {
         return Err(TransferError::TargetMismatch {
@@ -184,5 +185,5 @@ fn compare(
             different,
         });
     }
-    Ok(unsettled.into_inner())
+    Ok(unsettled_paths.into_inner())
 }

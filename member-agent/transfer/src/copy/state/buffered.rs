@@ -114,11 +114,11 @@ where
                 meter.outage(Some(chain(&error)));
                 sleep(PAUSE).await;
             }
-            done => {
-                if outage_start.is_some() && done.is_ok() {
+            result => {
+                if outage_start.is_some() && result.is_ok() {
                     meter.outage(None);
                 }
-                return done;
+                return result;
             }
         }
     }

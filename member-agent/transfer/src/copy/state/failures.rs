@@ -99,15 +99,16 @@ impl Pass {
         let is_sync = self.job.reports_failures && self.job.mode.rules().is_some();
         let error = match read().await {
             Err(error) if is_sync && is_internal_error(&error) => error,
-            done => return done,
+            result => return result,
         };
-        let others = self.listing.page(None)?.into_iter();
-        let others = others.filter(|other| other.mount == row.mount && other.path != row.path && other.size() > 0);
-        let others: Vec<_> = others.take(WITNESSES).map(|other| self.source(&other).1).collect();
-        if others.is_empty() {
+        let witnesses = self.listing.page(None)?.into_iter();
+        let witnesses =
+            witnesses.filter(|other| other.mount == row.mount && other.path != row.path && other.size() > 0);
+        let witnesses: Vec<_> = witnesses.take(WITNESSES).map(|other| self.source(&other).1).collect();
+        if witnesses.is_empty() {
             return Err(error);
         }
         let (backend, path) = self.source(row);
-        Box::pin(blame_after(error, &**backend, &path, &others, read)).await
+        Box::pin(blame_after(error, &**backend, &path, &witnesses, read)).await
     }
 }

@@ -60,9 +60,11 @@ impl Previous {
     /// Opens the last complete copy in the job's series (its successive copies of one dataset), if there is one. A
     /// mirror or check uses it only if it is the job's own target.
     fn of(job: &CopyJob, journal: &Journal) -> Result<Option<Self>, TransferError> {
-        let last = job.series.as_ref().map(|series| journal.last_of(series)).transpose()?.flatten();
-        let last = last.filter(|(_, uri)| !job.mode.is_in_place() || *uri == job.target.redacted());
-        last.map(|(id, uri)| Ok(Self { job: id, backend: Location { uri, ..job.target.clone() }.open()? })).transpose()
+        let last_copy = job.series.as_ref().map(|series| journal.last_of(series)).transpose()?.flatten();
+        let last_copy = last_copy.filter(|(_, uri)| !job.mode.is_in_place() || *uri == job.target.redacted());
+        last_copy
+            .map(|(id, uri)| Ok(Self { job: id, backend: Location { uri, ..job.target.clone() }.open()? }))
+            .transpose()
     }
 }
 
@@ -142,20 +144,20 @@ impl Pass {
         obstructed: Option<bool>,
     ) -> Result<Option<Vec<Listed>>, TransferError> {
         let cursor = after.clone();
-        let read = move |Self { steps, .. }: &Self| {
+        let read_page = move |Self { steps, .. }: &Self| {
             let page = steps.writes.page(cursor.as_ref())?;
-            let last = page.last().map(|row| row.path.clone());
-            let written = steps.written_ahead_among(&page)?;
+            let last_path = page.last().map(|row| row.path.clone());
+            let written_ahead = steps.written_ahead_among(&page)?;
             let mut rows = Vec::new();
-            for row in page.into_iter().filter(|row| !written.contains(&row.path)) {
+            for row in page.into_iter().filter(|row| !written_ahead.contains(&row.path)) {
                 if obstructed.is_none() || obstructed == Some(steps.is_obstructed(&row.path)?) {
                     rows.push(row);
                 }
             }
-            Ok((last, rows))
+            Ok((last_path, rows))
         };
-        let (last, rows) = self.blocking(read).await?;
-        *after = last;
+        let (last_path, rows) = self.blocking(read_page).await?;
+        *after = last_path;
         Ok(after.is_some().then_some(rows))
     }
 
@@ -300,12 +302,12 @@ impl Pass {
         F: Future<Output = Result<T, TransferError>> + Send,
     {
         const WITNESSES: usize = 3;
-        let others = || {
+        let witness_paths = || {
             let rows = self.at_target.page(None).unwrap_or_default().into_iter();
             let files = rows.filter(|row| row.path != *path && matches!(row.entry, Entry::File(file) if file.size > 0));
             files.map(|row| row.path).take(WITNESSES).collect()
         };
-        read_or_blame_file(&*self.target, path, others, read).await
+        read_or_blame_file(&*self.target, path, witness_paths, read).await
     }
 
     /// Returns the error for a file whose contents at the target differ from what was written.
@@ -344,21 +346,21 @@ impl Pass {
         tag: &Tag,
         size: u64,
     ) -> Result<Option<Digest>, TransferError> {
-        let end = if std::ptr::addr_eq(&**backend, &*self.target) { Step::Target } else { Step::Source };
-        if end == Step::Target {
+        let read_step = if std::ptr::addr_eq(&**backend, &*self.target) { Step::Target } else { Step::Source };
+        if read_step == Step::Target {
             self.bypass_page_cache(path).await?;
         }
         if size <= self.job.part_size {
             let slot = self.flow.admit(Load::File, size).await?;
-            let bytes = slot.run(end, backend.read(path, version(tag), 0, size)).await?;
+            let bytes = slot.run(read_step, backend.read(path, version(tag), 0, size)).await?;
             return if bytes.len() as u64 == size { hash(bytes, Digest::of).await.map(Some) } else { Ok(None) };
         }
 
         // Hash the parts concurrently, and merge their hashes in order.
         let part_size = self.job.part_size;
-        let count = usize::try_from(size.div_ceil(part_size)).unwrap_or(usize::MAX);
-        let values = self
-            .for_parts((0..count).collect(), None, |number| {
+        let part_count = usize::try_from(size.div_ceil(part_size)).unwrap_or(usize::MAX);
+        let mut numbered_values = self
+            .for_parts((0..part_count).collect(), None, |number| {
                 let flow = self.flow.clone();
                 let backend = backend.clone();
                 let path = path.clone();
@@ -367,7 +369,7 @@ impl Pass {
                 let length = part_length(size, part_size, number);
                 async move {
                     let slot = flow.admit(Load::Part, length).await?;
-                    let bytes = slot.run(end, backend.read(&path, version(&tag), offset, length)).await?;
+                    let bytes = slot.run(read_step, backend.read(&path, version(&tag), offset, length)).await?;
                     let is_whole = bytes.len() as u64 == length;
                     let value =
                         if is_whole { Some(hash(bytes, move |data| part_value(offset, data)).await?) } else { None };
@@ -375,9 +377,8 @@ impl Pass {
                 }
             })
             .await?;
-        let mut sorted = values;
-        sorted.sort_by_key(|(number, _)| *number);
-        let values: Option<Vec<ChainingValue>> = sorted.into_iter().map(|(_, value)| value).collect();
+        numbered_values.sort_by_key(|(number, _)| *number);
+        let values: Option<Vec<ChainingValue>> = numbered_values.into_iter().map(|(_, value)| value).collect();
         Ok(values.map(|values| merge(size, part_size, &values)))
     }
 
@@ -393,23 +394,23 @@ impl Pass {
     where
         F: Future<Output = Result<T, E>> + Send + 'static,
     {
-        let mut set = JoinSet::new();
+        let mut tasks = JoinSet::new();
         let mut results = Vec::with_capacity(numbers.len());
         for number in numbers {
-            let stream = self.streams.clone().acquire_owned().await;
-            let stream = stream.map_err(|_| TransferError::Cancelled { op: "copy" })?;
-            let step = step(number);
-            set.spawn(async move {
-                let result = step.await;
-                drop(stream);
+            let stream_permit = self.streams.clone().acquire_owned().await;
+            let stream_permit = stream_permit.map_err(|_| TransferError::Cancelled { op: "copy" })?;
+            let part_future = step(number);
+            tasks.spawn(async move {
+                let result = part_future.await;
+                drop(stream_permit);
                 result
             });
-            while let Some(joined) = set.try_join_next() {
+            while let Some(joined) = tasks.try_join_next() {
                 results.push(settle(joined)?);
             }
         }
         drop(turn);
-        while let Some(joined) = set.join_next().await {
+        while let Some(joined) = tasks.join_next().await {
             results.push(settle(joined)?);
         }
         Ok(results)

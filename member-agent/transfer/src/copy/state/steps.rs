@@ -80,15 +80,15 @@ impl Steps {
         self.writes.with("write plan", |connection| {
             let transaction = connection.transaction()?;
             let mut insert = transaction.prepare_cached("INSERT OR IGNORE INTO ahead VALUES (?1, ?2, ?3, ?4)")?;
-            let mut new = Vec::with_capacity(rows.len());
+            let mut new_rows = Vec::with_capacity(rows.len());
             for row in rows {
                 let (_, _, mtime, ..) = columns(&row.entry);
                 if insert.execute(params![row.path.sort_key(), row.path.as_str(), mtime, row.tag.0])? > 0 {
-                    new.push(row);
+                    new_rows.push(row);
                 }
             }
             drop(insert);
-            transaction.commit().map(|()| new)
+            transaction.commit().map(|()| new_rows)
         })
     }
 

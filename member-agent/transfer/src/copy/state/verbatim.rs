@@ -63,18 +63,19 @@ pub(crate) async fn prepare(pass: &Arc<Pass>) -> Result<(), TransferError> {
         previous.allow_raw_keys();
     }
     // A listing that was kept from the last pass has been checked before, so only its changed paths need checking.
-    if let Some(mut changed) = pass.listing.changed(MAX_CHANGES)? {
-        changed.retain(|path| raw_keys::is_raw(path));
-        let paths = changed.clone();
+    if let Some(mut changed_paths) = pass.listing.changed(MAX_CHANGES)? {
+        changed_paths.retain(|path| raw_keys::is_raw(path));
+        let paths = changed_paths.clone();
         pass.blocking(move |pass| forget_if_gone(pass, paths)).await?;
-        let rows = move |pass: &Pass| changed.iter().filter_map(|path| pass.listing.get(path).transpose()).collect();
-        admit(pass, target, pass.blocking(rows).await?).await?;
+        let changed_rows =
+            move |pass: &Pass| changed_paths.iter().filter_map(|path| pass.listing.get(path).transpose()).collect();
+        admit(pass, target, pass.blocking(changed_rows).await?).await?;
     } else {
         pass.blocking(forget_all_gone).await?;
         let mut page = pass.listing.raw_page(None)?;
-        while let Some(last) = page.last().map(|row| row.path.clone()) {
+        while let Some(last_path) = page.last().map(|row| row.path.clone()) {
             admit(pass, target, page).await?;
-            page = pass.listing.raw_page(Some(&last))?;
+            page = pass.listing.raw_page(Some(&last_path))?;
         }
     }
     recognize_own(pass).await
@@ -109,12 +110,12 @@ fn forget_all_gone(pass: &Pass) -> Result<(), TransferError> {
 /// Checks whether the target can store the raw keys in `rows`, unless it has them already. A key that cannot be copied
 /// is taken out of the source's listing.
 async fn admit(pass: &Arc<Pass>, target: &Objects, rows: Vec<Listed>) -> Result<(), TransferError> {
-    let absent = pass.blocking(move |pass| {
+    let absent_rows = pass.blocking(move |pass| {
         let if_absent = |row: Listed| Ok(pass.at_target.get(&row.path)?.is_none().then_some(row));
         rows.into_iter().filter_map(|row| if_absent(row).transpose()).collect::<Result<Vec<_>, _>>()
     });
-    let mut decided = Vec::new();
-    for row in absent.await? {
+    let mut decisions = Vec::new();
+    for row in absent_rows.await? {
         let mut support = target.support_of(&row.path, row.size(), !pass.job.dry_run).await?;
         let (source, path) = pass.source(&row);
         if let Some(source) = Objects::behind(&**source).filter(|_| support == Support::Kept)
@@ -122,10 +123,10 @@ async fn admit(pass: &Arc<Pass>, target: &Objects, rows: Vec<Listed>) -> Result<
         {
             support = Support::Refused(why.to_owned());
         }
-        decided.push((row.path, support));
+        decisions.push((row.path, support));
     }
     let apply = move |pass: &Pass| {
-        decided.iter().try_for_each(|(path, support)| match support {
+        decisions.iter().try_for_each(|(path, support)| match support {
             Support::Kept => follow_shadowed(pass, path),
             Support::AsDirectory => pass.listing.remove(path),
             Support::Refused(why) => pass.listing.leave_out_raw(path, why),
@@ -180,17 +181,19 @@ fn follow_shadowed(pass: &Pass, path: &RelativePath) -> Result<(), TransferError
 /// the journal has no record of the mirror's last pass.
 async fn recognize_own(pass: &Arc<Pass>) -> Result<(), TransferError> {
     let Pass { job, journal, .. } = &**pass;
-    let Mode::Mirror { previous: previous @ Some(_), .. } = job.mode else { return Ok(()) };
-    if journal.job(&job.id)?.is_some_and(|(_, recorded, _)| recorded == previous) && journal.has_progress(&job.id)? {
+    let Mode::Mirror { previous: previous_root @ Some(_), .. } = job.mode else { return Ok(()) };
+    if journal.job(&job.id)?.is_some_and(|(_, recorded_root, _)| recorded_root == previous_root)
+        && journal.has_progress(&job.id)?
+    {
         return Ok(());
     }
     let mut page = pass.at_target.raw_page(None)?;
-    while let Some(last) = page.last() {
+    while let Some(last_row) = page.last() {
         let lookups: Vec<_> = page.iter().map(|target_row| if_unrecorded_own(pass, &target_row.path)).collect();
-        let own: Vec<_> = stream::iter(lookups).buffer_unordered(CONCURRENT_LOOKUPS).try_collect().await?;
-        let own: Vec<_> = own.into_iter().flatten().collect();
-        pass.blocking(move |pass| pass.journal.record_intents(&pass.job.id, &own)).await?;
-        page = pass.at_target.raw_page(Some(&last.path))?;
+        let own_paths: Vec<_> = stream::iter(lookups).buffer_unordered(CONCURRENT_LOOKUPS).try_collect().await?;
+        let own_paths: Vec<_> = own_paths.into_iter().flatten().collect();
+        pass.blocking(move |pass| pass.journal.record_intents(&pass.job.id, &own_paths)).await?;
+        page = pass.at_target.raw_page(Some(&last_row.path))?;
     }
     Ok(())
 }
@@ -350,12 +353,12 @@ pub(crate) fn keeps_marker(pass: &Pass, directory: &RelativePath, mode: u32) -> 
     if handles_marker(pass, directory)? && (pass.job.source_root.is_none() || pass.listing.has_marker(directory)?) {
         return Ok(true);
     }
-    let exists = pass.target.keeps_attributes()
+    let target_has_marker = pass.target.keeps_attributes()
         && pass
             .at_target
             .get(directory)?
             .is_some_and(|target_row| target_row.entry.is_directory() && !target_row.tag.0.is_empty());
-    let Some(marker) = raw_keys::marker_of(directory).filter(|_| exists) else { return Ok(false) };
+    let Some(marker) = raw_keys::marker_of(directory).filter(|_| target_has_marker) else { return Ok(false) };
     match pass.journal.done_file(&pass.job.id, &marker)? {
         Some(DoneFile { entry: Entry::File(file), .. }) if file.mode == mode => Ok(true),
         // Rewriting the marker drops its attributes without changing its tag. Forget its record, or a later pass would

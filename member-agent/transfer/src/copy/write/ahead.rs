@@ -50,8 +50,8 @@ pub(crate) async fn write(
     Arrivals { mut pages, totals, target }: Arrivals,
 ) -> Result<Option<Steps>, TransferError> {
     let Some(intent) = intent(run) else { return Ok(None) };
-    let Ok(at_target) = target.await else { return Ok(None) };
-    if !is_new_or_interrupted(run, &at_target)? {
+    let Ok(target_listing) = target.await else { return Ok(None) };
+    if !is_new_or_interrupted(run, &target_listing)? {
         return Ok(None);
     }
     // If the listing has already ended, writing ahead gains nothing, so leave everything to the plan.
@@ -59,9 +59,9 @@ pub(crate) async fn write(
 
     // Claim and prepare the target.
     let steps = Steps::create(&run.file("steps"))?;
-    let pass = Pass::new(run, listing, at_target, Tables::default(), steps.clone())?;
-    let listed = *totals.borrow();
-    run.flow.prepare(mean_size(listed));
+    let pass = Pass::new(run, listing, target_listing, Tables::default(), steps.clone())?;
+    let totals_so_far = *totals.borrow();
+    run.flow.prepare(mean_size(totals_so_far));
     plan::check_storage_class(&pass).await?;
     ownership.claim(intent).await?;
     if let Mode::Mirror { .. } = run.job.mode {
@@ -72,14 +72,14 @@ pub(crate) async fn write(
 
     // Write the pages as they arrive, and keep the progress up to date meanwhile.
     let stop = CancellationToken::new();
-    let written = Writer::run(run, &pass, Some(stop.clone()), async |writer| {
+    let writing = Writer::run(run, &pass, Some(stop.clone()), async |writer| {
         tokio::select! {
             biased;
             never = show_totals(run, totals.clone()) => never,
             done = writer.with_nodes(work_for_nodes(totals), Box::pin(write_pages(&writer, rows, pages, &stop))) => done,
         }
     });
-    written.await.map(|()| Some(steps))
+    writing.await.map(|()| Some(steps))
 }
 
 /// Returns what the job will do to its target, or `None` if it must not write before the whole source is listed.
@@ -89,8 +89,10 @@ fn intent(Run { job, ctx, .. }: &Run) -> Option<Intent> {
     let has_limit = job.max_bytes.is_some() || ctx.max_size.is_some();
     // Owners, locks and the files of a version are checked against the listing before the first write.
     let has_checks = keep_owners || keep_locks || job.source_root.is_some();
+    if job.dry_run || has_limit || has_checks {
+        return None;
+    }
     match job.mode {
-        _ if job.dry_run || has_limit || has_checks => None,
         Mode::Create => Some(Intent::Create),
         Mode::Continue | Mode::Mirror { previous: None, .. } => Some(Intent::Change),
         // A later pass of a mirror looks for renamed files, and stops before any change if it would remove too many.
@@ -149,19 +151,19 @@ async fn write_pages(
     mut pages: mpsc::Receiver<Page>,
     stop: &CancellationToken,
 ) -> Result<(), TransferError> {
-    let mut set = JoinSet::new();
-    let mut next = Box::pin(skip_while_refusable(writer, first, &mut pages)).await?;
-    while let Some(rows) = next.filter(|_| !stop.is_cancelled()) {
+    let mut copy_tasks = JoinSet::new();
+    let mut next_rows = Box::pin(skip_while_refusable(writer, first, &mut pages)).await?;
+    while let Some(rows) = next_rows.filter(|_| !stop.is_cancelled()) {
         let (folders, files) = writer.blocking(move |writer| prepare(writer, rows)).await?;
         if !folders.is_empty() {
             let created = directories::create(&writer.pass, folders).await;
             writer.pass.buffered.before_failing(created.as_ref().err()).await;
             created?;
         }
-        spawn_copies(writer, &mut set, files).await?;
-        next = pages.recv().await.map(|page| page.rows);
+        spawn_copies(writer, &mut copy_tasks, files).await?;
+        next_rows = pages.recv().await.map(|page| page.rows);
     }
-    settle_all(&mut set).await
+    settle_all(&mut copy_tasks).await
 }
 
 /// Skips pages of the listing until the pass is sure to stay within its limit on removals. Returns the first page to
@@ -171,21 +173,21 @@ async fn write_pages(
 /// disk is mounted. So nothing is written until the pages have shown that enough of those files still exist.
 async fn skip_while_refusable(
     writer: &Arc<Writer>,
-    first: Vec<Listed>,
+    first_page: Vec<Listed>,
     pages: &mut mpsc::Receiver<Page>,
 ) -> Result<Option<Vec<Listed>>, TransferError> {
     let previous_files = writer.blocking(|writer| writer.pass.at_target.sums()).await?.files;
-    let may_be_refused = |unseen| {
-        let worst_case = Changes { removed: unseen, added: 1, previous_files, ..Changes::default() };
+    let may_be_refused = |unseen_files| {
+        let worst_case = Changes { removed: unseen_files, added: 1, previous_files, ..Changes::default() };
         plan::breaks_rules(&writer.pass.job, &worst_case)
     };
-    let mut unseen = previous_files;
-    let mut rows = first;
-    while may_be_refused(unseen) {
-        let seen;
-        (seen, rows) = writer.blocking(move |writer| Ok((count_copied(&writer.pass, &rows)?, rows))).await?;
-        unseen = unseen.saturating_sub(seen);
-        if may_be_refused(unseen) {
+    let mut unseen_files = previous_files;
+    let mut rows = first_page;
+    while may_be_refused(unseen_files) {
+        let seen_files;
+        (seen_files, rows) = writer.blocking(move |writer| Ok((count_copied(&writer.pass, &rows)?, rows))).await?;
+        unseen_files = unseen_files.saturating_sub(seen_files);
+        if may_be_refused(unseen_files) {
             let Some(page) = pages.recv().await else { return Ok(None) };
             rows = page.rows;
         }
@@ -259,15 +261,15 @@ impl Parents<'_> {
             return Ok(*is_usable);
         }
         let pass = &self.writer.pass;
-        let listed = pass.listing.get(&path)?;
+        let source_row = pass.listing.get(&path)?;
         let target_row = pass.at_target.get(&path)?;
-        let is_usable = listed.iter().chain(&target_row).all(|row| row.entry.is_directory())
+        let is_usable = source_row.iter().chain(&target_row).all(|row| row.entry.is_directory())
             && !pass.listing.reported(&path)?.is_some_and(|reason| reason.is_failure())
             && self.admit(path.parent(), mount)?;
         let is_missing = target_row.is_none() && pass.target.capabilities().has_directories();
         if is_usable && is_missing && pass.steps.writes.get(&path)?.is_none() {
-            let implied = Listed { path: path.clone(), entry: Entry::DIRECTORY, tag: Tag(String::new()), mount };
-            self.new.insert(path.clone(), listed.unwrap_or(implied));
+            let implied_row = Listed { path: path.clone(), entry: Entry::DIRECTORY, tag: Tag(String::new()), mount };
+            self.new.insert(path.clone(), source_row.unwrap_or(implied_row));
         }
         self.is_usable.insert(path, is_usable);
         Ok(is_usable)

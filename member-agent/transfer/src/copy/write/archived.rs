@@ -30,19 +30,19 @@ const CONCURRENT_REQUESTS: usize = 32;
 /// readable, pending and queued.
 pub(crate) async fn restore(pass: &Pass, restored: &Restored) -> Result<Restores, TransferError> {
     let mut restores = Restores::default();
-    let mut after = String::new();
+    let mut cursor = String::new();
     let Some(tier) = pass.job.options.restore_archived else { return Ok(restores) };
     loop {
-        let page = pass.listing.reported_after(FileReason::Archived, &after, PAGE as u32)?;
-        let Some(last) = page.last() else { return Ok(restores) };
-        after.clone_from(&last.path);
+        let page = pass.listing.reported_after(FileReason::Archived, &cursor, PAGE as u32)?;
+        let Some(last_file) = page.last() else { return Ok(restores) };
+        cursor.clone_from(&last_file.path);
         let mut rows = Vec::new();
         for path in page.iter().flat_map(|file| RelativePath::parse(&file.path)) {
             rows.extend(pass.listing.get(&path)?);
         }
-        let taken = count_fitting(&restores, rows.iter().map(Listed::size));
-        restores.queued += (rows.len() - taken) as u64;
-        let requests: Vec<_> = rows[..taken].iter().map(|row| request(pass, restored, row, tier)).collect();
+        let batch_length = count_fitting(&restores, rows.iter().map(Listed::size));
+        restores.queued += (rows.len() - batch_length) as u64;
+        let requests: Vec<_> = rows[..batch_length].iter().map(|row| request(pass, restored, row, tier)).collect();
         let answers: Vec<_> = stream::iter(requests).buffered(CONCURRENT_REQUESTS).try_collect().await?;
         for (row, answer) in rows.iter().zip(answers) {
             match answer {

@@ -48,15 +48,15 @@ impl Commits {
             return Ok(Self::default());
         }
         // The tables that get new data files, and the tables whose data files are replaced or removed.
-        let mut growing = HashSet::new();
-        let mut losing = HashSet::new();
+        let mut growing_tables = HashSet::new();
+        let mut losing_tables = HashSet::new();
         let tables_holding = |row: &Listed| -> Vec<RelativePath> {
             let is_data = |table: &&RelativePath| !is_temporary(&row.path.as_str()[table.as_str().len()..]);
             tables.around(&row.path).filter(is_data).cloned().collect()
         };
 
         // Classify the planned writes, and then the planned removals, as commits, markers or data files.
-        let mut versions = Vec::new();
+        let mut commits_to_write = Vec::new();
         let mut markers = Vec::new();
         let mut replaced_markers = Vec::new();
         let mut removed_markers = Vec::new();
@@ -67,38 +67,38 @@ impl Commits {
                     replaced_markers.extend(outdated(pass, &row)?.map(|target_row| (target_row, commit.table.clone())));
                     markers.push((row.path, commit));
                 }
-                Some(commit) => versions.push((row.path, commit)),
+                Some(commit) => commits_to_write.push((row.path, commit)),
                 None if row.entry.is_directory() || tables.around(&row.path).next().is_none() => {}
-                None if outdated(pass, &row)?.is_some() => losing.extend(tables_holding(&row)),
-                None => growing.extend(tables_holding(&row)),
+                None if outdated(pass, &row)?.is_some() => losing_tables.extend(tables_holding(&row)),
+                None => growing_tables.extend(tables_holding(&row)),
             }
         }
-        growing.extend(losing.iter().cloned());
+        growing_tables.extend(losing_tables.iter().cloned());
         remove::for_files(pass, false, |target_row| {
             match tables.commit(&target_row) {
                 Some(commit) if commit.role == Role::Marker => removed_markers.push((target_row, commit.table)),
-                _ => losing.extend(tables_holding(&target_row)),
+                _ => losing_tables.extend(tables_holding(&target_row)),
             }
             Ok(())
         })?;
 
         // Remove an old marker first if readers would otherwise see it together with a mixture of old and new files.
         let removes_first = job.mode.rules().is_some_and(|rules| rules.delete_before);
-        replaced_markers.retain(|(_, table)| losing.contains(table) && !job.mode.removes_nothing());
-        removed_markers.retain(|(_, table)| growing.contains(table) || removes_first);
+        replaced_markers.retain(|(_, table)| losing_tables.contains(table) && !job.mode.removes_nothing());
+        removed_markers.retain(|(_, table)| growing_tables.contains(table) || removes_first);
         let needs_grace =
-            pass.listing.tables()?.iter().any(|(table, format)| format != MARKED && losing.contains(table));
+            pass.listing.tables()?.iter().any(|(table, format)| format != MARKED && losing_tables.contains(table));
         // A directory that loses files gets its marker only after the removals.
-        let (late, early): (Vec<_>, Vec<_>) =
-            markers.into_iter().partition(|(_, commit)| losing.contains(&commit.table));
-        versions.extend(early);
+        let (late_markers_to_write, early_markers): (Vec<_>, Vec<_>) =
+            markers.into_iter().partition(|(_, commit)| losing_tables.contains(&commit.table));
+        commits_to_write.extend(early_markers);
         // An error is ignored here, because an unreadable listing fails the pass in a later step.
-        let exists = |path: &RelativePath| pass.at_target.get(path).is_ok_and(|target_row| target_row.is_some());
+        let is_at_target = |path: &RelativePath| pass.at_target.get(path).is_ok_and(|target_row| target_row.is_some());
         Ok(Self {
             withdrawn: replaced_markers.into_iter().chain(removed_markers).map(|(target_row, _)| target_row).collect(),
             needs_grace,
-            waves: order::to_write(versions, exists),
-            late_markers: order::to_write(late, exists),
+            waves: order::to_write(commits_to_write, is_at_target),
+            late_markers: order::to_write(late_markers_to_write, is_at_target),
         })
     }
 

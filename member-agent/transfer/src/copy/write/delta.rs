@@ -86,7 +86,7 @@ impl Writer {
     /// Returns `None` if the whole file is to be transferred: it is not relayed, has no old version, is small, needs
     /// too much memory to compare, or shares nothing.
     pub(crate) async fn delta(&self, row: &Listed, candidates: &Candidates) -> Result<Option<Arc<Delta>>, FileError> {
-        let (source, below) = self.pass.source(row);
+        let (source, source_path) = self.pass.source(row);
         let size = row.size();
         let Some((relay, (old, old_size))) = source.as_relay().zip(self.old_version(candidates)) else {
             return Ok(None);
@@ -96,19 +96,20 @@ impl Writer {
         }
 
         // Divide both versions into segments, and reserve the memory for their chunks.
-        let largest = size.max(old_size);
+        let larger_size = size.max(old_size);
         let part_size = self.pass.part_size(size);
-        let segment = largest.div_ceil(SEGMENTS).max(SMALLEST_SEGMENT).next_multiple_of(part_size);
-        let average_size = average_size(largest);
+        let segment_size = larger_size.div_ceil(SEGMENTS).max(SMALLEST_SEGMENT).next_multiple_of(part_size);
+        let average_size = average_size(larger_size);
         let tag = version(&row.tag).cloned();
-        let of_new = ChunkRequest { path: below, tag, range: 0..size, average_size, part_size: Some(part_size) };
-        let of_old =
+        let whole_new_file =
+            ChunkRequest { path: source_path, tag, range: 0..size, average_size, part_size: Some(part_size) };
+        let whole_old_file =
             ChunkRequest { path: row.path.clone(), tag: None, range: 0..old_size, average_size, part_size: None };
-        let tables = (of_new.most_chunks() + of_old.most_chunks()) as u64 * BYTES_PER_CHUNK;
-        let of_new = segments(&of_new, segment);
-        let of_old = segments(&of_old, segment);
-        let memory = tables + of_old.len() as u64 * STEP;
-        if self.pass.job.memory.is_some_and(|most| memory > most) {
+        let chunk_table_bytes = (whole_new_file.most_chunks() + whole_old_file.most_chunks()) as u64 * BYTES_PER_CHUNK;
+        let new_requests = segments(&whole_new_file, segment_size);
+        let old_requests = segments(&whole_old_file, segment_size);
+        let memory = chunk_table_bytes + old_requests.len() as u64 * STEP;
+        if self.pass.job.memory.is_some_and(|limit| memory > limit) {
             return Ok(None);
         }
         let turn = self.deltas.clone().acquire_owned().await.map_err(|_| TransferError::Cancelled { op: "copy" })?;
@@ -116,16 +117,19 @@ impl Writer {
 
         // Chunk both versions concurrently. `Err(None)` means that the source's agent is too old or the old version is
         // unreadable, which is no error: the whole file is transferred.
-        let cut_new = try_join_all(of_new.iter().map(|request| async { relay.chunks(request).await?.ok_or(None) }));
-        let cut_old =
-            try_join_all(of_old.iter().map(|request| async { read_chunks(&*old, request).await.map_err(|_| None) }));
-        let (in_new, in_old) = match tokio::try_join!(cut_new, cut_old) {
+        let cut_new =
+            try_join_all(new_requests.iter().map(|request| async { relay.chunks(request).await?.ok_or(None) }));
+        let cut_old = try_join_all(
+            old_requests.iter().map(|request| async { read_chunks(&*old, request).await.map_err(|_| None) }),
+        );
+        let (new_chunks, old_chunks) = match tokio::try_join!(cut_new, cut_old) {
             Ok(both) => both,
             Err(None) => return Ok(None),
             Err(Some(error)) => return Err(self.pass.source_error(error)),
         };
-        let parts = in_new.iter().flat_map(|segment| &segment.parts).copied().collect();
-        let matches = blocking(move || Ok(matches(placed(of_new, in_new), placed(of_old, in_old)))).await?;
+        let parts = new_chunks.iter().flat_map(|chunks| &chunks.parts).copied().collect();
+        let matches =
+            blocking(move || Ok(matches(placed(new_requests, new_chunks), placed(old_requests, old_chunks)))).await?;
         let delta = Delta { old, matches, part_size, parts, reused: AtomicU64::new(0), _turn: turn };
         Ok((!delta.matches.is_empty()).then(|| Arc::new(delta)))
     }
@@ -156,7 +160,7 @@ impl Writer {
     /// old version comes from the source. Returns the data and the number of reused bytes.
     async fn assemble(&self, row: &Listed, delta: &Delta, part: Range<u64>) -> Result<(Bytes, u64), FileError> {
         let mut data = Vec::with_capacity((part.end - part.start) as usize);
-        let mut reused = 0;
+        let mut reused_bytes = 0;
         let read = |(range, old_offset): (Range<u64>, Option<u64>)| async move {
             let length = range.end - range.start;
             if let Some(offset) = old_offset
@@ -167,11 +171,11 @@ impl Writer {
             self.pass.read(row, range.start, length).await.map(|piece| (piece, 0))
         };
         let mut pieces = futures::stream::iter(pieces(&delta.matches, part)).map(read).buffered(PIECES);
-        while let Some((piece, of_old)) = pieces.try_next().await? {
+        while let Some((piece, bytes_from_old)) = pieces.try_next().await? {
             data.extend_from_slice(&piece);
-            reused += of_old;
+            reused_bytes += bytes_from_old;
         }
-        Ok((data.into(), reused))
+        Ok((data.into(), reused_bytes))
     }
 }
 
@@ -195,19 +199,20 @@ fn placed(segments: Vec<ChunkRequest>, chunked: Vec<Chunks>) -> impl Iterator<It
 
 /// Finds the runs of chunks that both versions have, in the order of the new version.
 fn matches(new: impl Iterator<Item = (u64, Chunk)>, old: impl Iterator<Item = (u64, Chunk)>) -> Vec<Match> {
-    let mut index: Vec<(u64, u64)> = old.map(|(offset, chunk)| (chunk.hash, offset)).collect();
-    index.sort_unstable();
+    let mut old_chunks: Vec<(u64, u64)> = old.map(|(offset, chunk)| (chunk.hash, offset)).collect();
+    old_chunks.sort_unstable();
     let mut runs: Vec<Match> = Vec::new();
     for (offset, Chunk { hash, length }) in new {
         let end = offset + u64::from(length);
         // Extend the last run if the old version continues with this chunk too. Otherwise begin a run at the chunk's
         // first place in the old version, if it has one.
-        if let Some(last) = runs.last_mut().filter(|last| last.range.end == offset)
-            && index.binary_search(&(hash, last.old_offset + (offset - last.range.start))).is_ok()
+        if let Some(last_run) = runs.last_mut().filter(|last_run| last_run.range.end == offset)
+            && old_chunks.binary_search(&(hash, last_run.old_offset + (offset - last_run.range.start))).is_ok()
         {
-            last.range.end = end;
-        } else if let Some(&(first, old_offset)) = index.get(index.partition_point(|(other, _)| *other < hash))
-            && first == hash
+            last_run.range.end = end;
+        } else if let Some(&(old_hash, old_offset)) =
+            old_chunks.get(old_chunks.partition_point(|(other, _)| *other < hash))
+            && old_hash == hash
         {
             runs.push(Match { range: offset..end, old_offset });
         }
@@ -223,15 +228,15 @@ fn matches(new: impl Iterator<Item = (u64, Chunk)>, old: impl Iterator<Item = (u
 /// Divides a part into ranges. A range that the old version has too comes with its offset in the old version.
 fn pieces(matches: &[Match], part: Range<u64>) -> Vec<(Range<u64>, Option<u64>)> {
     let mut pieces = Vec::new();
-    let mut at = part.start;
-    let first = matches.partition_point(|found| found.range.end <= part.start);
-    for Match { range, old_offset } in matches[first..].iter().take_while(|found| found.range.start < part.end) {
-        let start = range.start.max(at);
+    let mut position = part.start;
+    let first_overlap = matches.partition_point(|run| run.range.end <= part.start);
+    for Match { range, old_offset } in matches[first_overlap..].iter().take_while(|run| run.range.start < part.end) {
+        let start = range.start.max(position);
         let end = range.end.min(part.end);
-        pieces.extend([(at..start, None), (start..end, Some(old_offset + (start - range.start)))]);
-        at = end;
+        pieces.extend([(position..start, None), (start..end, Some(old_offset + (start - range.start)))]);
+        position = end;
     }
-    pieces.push((at..part.end, None));
+    pieces.push((position..part.end, None));
     pieces.retain(|(range, _)| !range.is_empty());
     pieces
 }

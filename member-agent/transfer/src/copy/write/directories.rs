@@ -34,20 +34,21 @@ pub(crate) async fn create_top(pass: &Pass, top_modes: &TopModes) -> Result<(), 
     let top = RelativePath::root();
     let job = &pass.job;
     // If the source states no mode, a folder that is updated in place gets the default mode under the umask.
-    let stated = top_modes.of_source(&pass.sources).await?;
+    let source_mode = top_modes.of_source(&pass.sources).await?;
     let obeys_umask = job.mode.is_in_place() && has_real_directories(pass) && !job.sources.is_empty();
-    let default = obeys_umask.then(|| modes::unstated(DIRECTORY_MODE, None, job.umask));
-    let Some(mut mode) = stated.or(default) else { return Ok(()) };
+    let default_mode = obeys_umask.then(|| modes::unstated(DIRECTORY_MODE, None, job.umask));
+    let Some(mut mode) = source_mode.or(default_mode) else { return Ok(()) };
     if job.mode.is_in_place()
-        && let Some(existing) = top_modes.of_target(&**target).await?
+        && let Some(existing_mode) = top_modes.of_target(&**target).await?
     {
         // Narrow the existing mode to the source's. `None` means that others may write to the directory, so it stays as
         // it is.
-        match stated.map_or(Some(existing), |source| modes::narrowed_top(existing, source)) {
-            Some(narrowed) if narrowed != existing => mode = narrowed,
+        match source_mode.map_or(Some(existing_mode), |source| modes::narrowed_top(existing_mode, source)) {
+            Some(narrowed_mode) if narrowed_mode != existing_mode => mode = narrowed_mode,
             None if !job.options.keep_owners => {
                 let message = format!(
-                    "the top directory keeps its mode {existing:o}, because others may write to it; the source's has {mode:o}"
+                    "the top directory keeps its mode {existing_mode:o}, because others may write to it; \
+                     the source's has {mode:o}"
                 );
                 return pass.listing.report(&ReportedFile::new(".", FileReason::MetadataDropped, message));
             }
@@ -61,15 +62,15 @@ pub(crate) async fn create_top(pass: &Pass, top_modes: &TopModes) -> Result<(), 
 /// Creates the directories in `rows` at the target, with full access for their owner, and records them in the journal.
 pub(crate) async fn create(pass: &Arc<Pass>, rows: Vec<Listed>) -> Result<(), TransferError> {
     let lookups: Vec<_> = rows.into_iter().map(|row| with_mode(pass, row)).collect();
-    let described: Vec<_> = stream::iter(lookups).buffered(CONCURRENT_REQUESTS).try_collect().await?;
-    let (rows, are_stated): (Vec<_>, Vec<_>) = described.into_iter().unzip();
+    let rows_with_modes: Vec<_> = stream::iter(lookups).buffered(CONCURRENT_REQUESTS).try_collect().await?;
+    let (rows, are_stated): (Vec<_>, Vec<_>) = rows_with_modes.into_iter().unzip();
     pass.steps.writes.put(&rows)?;
     let concurrency = if pass.target.capabilities().is_local { 1 } else { CONCURRENT_REQUESTS };
     let writes: Vec<_> =
         rows.into_iter().zip(are_stated).map(|(row, is_stated)| create_one(pass, row, is_stated)).collect();
-    let made: Vec<_> = stream::iter(writes).buffered(concurrency).try_collect().await?;
-    let made: Vec<_> = made.into_iter().flatten().collect();
-    pass.blocking(move |pass| pass.journal.record(&pass.job.id, &made)).await
+    let records: Vec<_> = stream::iter(writes).buffered(concurrency).try_collect().await?;
+    let records: Vec<_> = records.into_iter().flatten().collect();
+    pass.blocking(move |pass| pass.journal.record(&pass.job.id, &records)).await
 }
 
 /// Completes a directory's row with the mode from its marker object, which a bucket's listing lacks.
@@ -94,20 +95,20 @@ async fn create_one(pass: &Pass, row: Listed, is_stated: bool) -> Result<Option<
     let Listed { path, entry, tag, .. } = row.clone();
     let Entry::Directory { mode } = entry else { return Ok(None) };
     let target_row = pass.at_target.get(&path)?.filter(|target_row| target_row.entry.is_directory());
-    let is_real = has_real_directories(pass);
+    let is_real_directory = has_real_directories(pass);
     let mode = if is_stated { mode } else { modes::unstated(mode, None, pass.job.umask) };
-    let is_right = |target_row: &Listed| !is_stated || (mode & OWNER == OWNER && target_row.entry == entry);
-    let is_up_to_date = is_real && target_row.as_ref().is_some_and(is_right);
+    let has_right_mode = |target_row: &Listed| !is_stated || (mode & OWNER == OWNER && target_row.entry == entry);
+    let is_up_to_date = is_real_directory && target_row.as_ref().is_some_and(has_right_mode);
     if !is_up_to_date && !verbatim::keeps_marker(pass, &path, mode)? {
         // An empty directory needs a marker object. An existing marker is written again, since it may hold another
         // mode.
         let needs_marker =
             target_row.is_some_and(|target_row| !target_row.tag.0.is_empty()) || !pass.listing.has_children(&path)?;
         let write = async {
-            if is_real || needs_marker {
+            if is_real_directory || needs_marker {
                 pass.target.make_directory(&path, needs_marker).await?;
             }
-            pass.target.set_directory_mode(&path, if is_real { mode | OWNER } else { mode }).await
+            pass.target.set_directory_mode(&path, if is_real_directory { mode | OWNER } else { mode }).await
         };
         if let Err(error) = write.await {
             return pass.report_refusal(&path, error).await.map(|()| None);
@@ -121,11 +122,11 @@ async fn create_one(pass: &Pass, row: Listed, is_stated: bool) -> Result<Option<
 
 /// Gives directories their final modes, which takes back the access that [`create`] added for the owner.
 pub(crate) async fn restrict(pass: &Arc<Pass>) -> Result<(), TransferError> {
-    let mut before = None;
+    let mut cursor = None;
     while has_real_directories(pass) {
-        let page = pass.blocking(move |pass| pass.steps.writes.directories(before.as_ref())).await?;
-        let Some(last) = page.last() else { break };
-        before = Some(last.path.clone());
+        let page = pass.blocking(move |pass| pass.steps.writes.directories(cursor.as_ref())).await?;
+        let Some(last_row) = page.last() else { break };
+        cursor = Some(last_row.path.clone());
         for row in page {
             if let Entry::Directory { mode } = row.entry
                 && mode & OWNER != OWNER

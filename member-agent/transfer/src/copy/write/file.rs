@@ -55,13 +55,13 @@ pub(crate) fn record_intents(writer: &Writer, paths: Vec<RelativePath>) -> Resul
     if !job.shares_target && job.mode.rules().is_none() {
         return Ok(());
     }
-    let mut own = Vec::with_capacity(paths.len());
+    let mut own_paths = Vec::with_capacity(paths.len());
     for path in paths {
         if writer.has_empty_target || steps.owner(&path)? != Owner::Other {
-            own.push(path);
+            own_paths.push(path);
         }
     }
-    journal.record_intents(&job.id, &own)
+    journal.record_intents(&job.id, &own_paths)
 }
 
 /// Spawns tasks in `set` that copy `files`, small local ones in batches. Waits for earlier tasks whenever too many are
@@ -121,8 +121,8 @@ async fn copy_entry(writer: &Arc<Writer>, mut row: Listed) -> Result<(), Transfe
         outcome = Box::pin(writer.attempt_pinned(&row, &candidates)).await;
     }
     // Any other file that has changed is copied as it is now, unless the job must copy a given version.
-    let attempts = if row.size() > pass.part_size(row.size()) { ATTEMPTS_IN_PARTS } else { ATTEMPTS_WHOLE };
-    for attempt in 1..attempts {
+    let max_attempts = if row.size() > pass.part_size(row.size()) { ATTEMPTS_IN_PARTS } else { ATTEMPTS_WHOLE };
+    for attempt in 1..max_attempts {
         if !matches!(outcome, Err(FileError::Changed)) || pass.job.source_root.is_some() {
             break;
         }
@@ -149,7 +149,7 @@ async fn copy_entry(writer: &Arc<Writer>, mut row: Listed) -> Result<(), Transfe
     match outcome {
         Ok(Outcome::Reused) => return foreign::found_equal(pass, &row, owner),
         Ok(Outcome::Written) => return writer.count_written(&row, &candidates, 0),
-        Ok(Outcome::Patched(reused)) => return writer.count_written(&row, &candidates, reused),
+        Ok(Outcome::Patched(reused_bytes)) => return writer.count_written(&row, &candidates, reused_bytes),
         Err(FileError::Skipped(reason, message)) if pass.job.mode != Mode::Check || pass.job.is_read_only() => {
             pass.report(&row.path, reason, &message)?;
         }
@@ -246,17 +246,17 @@ impl Writer {
         }
 
         // Transfer a link, or a file by a server-side copy, as changed chunks, or in parts.
-        let Entry::File(listed) = row.entry else { return self.write_symlink(row, row.entry.clone()).await };
-        if self.try_server_side_copy(row, &listed).await? {
+        let Entry::File(listed_file) = row.entry else { return self.write_symlink(row, row.entry.clone()).await };
+        if self.try_server_side_copy(row, &listed_file).await? {
             return Ok(Outcome::Written);
         }
         if let Some(delta) = Box::pin(self.delta(row, candidates)).await? {
             return Box::pin(self.patch(row, &delta, candidates)).await;
         }
-        if listed.size > self.pass.part_size(listed.size) {
+        if listed_file.size > self.pass.part_size(listed_file.size) {
             let _open = self.pass.flow.open_large().await;
-            let described = async { tokio::try_join!(self.describe(row), self.attributes(row)) };
-            let (Entry::File(file), attributes) = self.pass.flow.observe(Step::Source, described).await? else {
+            let metadata_lookup = async { tokio::try_join!(self.describe(row), self.attributes(row)) };
+            let (Entry::File(file), attributes) = self.pass.flow.observe(Step::Source, metadata_lookup).await? else {
                 return Err(FileError::Changed);
             };
             self.large(row, &file, &attributes, None).await?;
@@ -266,12 +266,12 @@ impl Writer {
         // A single-part file is copied by another node if one takes it. Otherwise it is read here, from the spool of an
         // earlier run or from the source.
         let Offered::Here(_lease) = self.offer_file(row, candidates).await? else { return Ok(Outcome::Written) };
-        let slot = self.pass.flow.admit(Load::File, listed.size).await?;
+        let slot = self.pass.flow.admit(Load::File, listed_file.size).await?;
         let (backend, path) = self.pass.source(row);
-        let (entry, attributes, data) = if let Some(data) = self.spool.read(row, 0, listed.size).await {
+        let (entry, attributes, data) = if let Some(data) = self.spool.read(row, 0, listed_file.size).await {
             (self.describe(row).await?, self.attributes(row).await?, data)
         } else if backend.source_detail() == Detail::Tags {
-            let read = self.pass.read_source(row, || backend.read_listed(&path, &row.tag, listed.size));
+            let read = self.pass.read_source(row, || backend.read_listed(&path, &row.tag, listed_file.size));
             slot.run(Step::Source, self.pass.buffered.read(read))
                 .await
                 .map_err(|error| self.pass.source_error(error))?
@@ -279,7 +279,7 @@ impl Writer {
             (
                 row.entry.clone(),
                 Attributes::default(),
-                slot.run(Step::Source, self.pass.read(row, 0, listed.size)).await?,
+                slot.run(Step::Source, self.pass.read(row, 0, listed_file.size)).await?,
             )
         };
         let entry = if self.pass.detail(row) == Detail::Full { row.entry.clone() } else { entry };
@@ -330,26 +330,28 @@ impl Writer {
     ) -> Result<Outcome, FileError> {
         let vanished = || FileError::Skipped(FileReason::Vanished, "it left the source before it was read".to_owned());
         let (backend, path) = self.pass.source(row);
-        let found = match backend.describe(&path).await {
-            Ok(found) if !found.entry.is_directory() => found,
+        let current_version = match backend.describe(&path).await {
+            Ok(current_version) if !current_version.entry.is_directory() => current_version,
             Ok(_) | Err(TransferError::NotFound { .. }) => return Err(vanished()),
             Err(TransferError::Io { source, .. }) if source.kind() == std::io::ErrorKind::NotADirectory => {
                 return Err(vanished());
             }
             Err(error) => return Err(self.pass.source_error(error)),
         };
-        row.entry = found.entry;
-        row.tag = found.tag;
+        row.entry = current_version.entry;
+        row.tag = current_version.tag;
         let part_size = self.pass.part_size(row.size());
         if row.size() > part_size || !matches!(row.entry, Entry::File(_)) {
             return self.attempt(row, &self.candidates(row)?).await;
         }
         // Read the metadata and the contents in one call, which gives a busy writer the least time to interfere. The
         // file may have grown, so allow twice its size: at least 64 KiB, and at most one part.
-        let room = (row.size() * 2).max(64 << 10).min(part_size);
-        let slot = self.pass.flow.admit(Load::File, room).await?;
-        let (Found { entry, tag, .. }, data) =
-            slot.run(Step::Source, backend.fetch(&path, room)).await.map_err(|error| self.pass.source_error(error))?;
+        let max_bytes = (row.size() * 2).max(64 << 10).min(part_size);
+        let slot = self.pass.flow.admit(Load::File, max_bytes).await?;
+        let (Found { entry, tag, .. }, data) = slot
+            .run(Step::Source, backend.fetch(&path, max_bytes))
+            .await
+            .map_err(|error| self.pass.source_error(error))?;
         if tag != row.tag {
             row.entry = entry;
             row.tag = tag;
@@ -379,14 +381,14 @@ impl Writer {
         };
         // Hash the file's beginning before and after hashing all of it. If the beginning is unchanged, the file was
         // only appended to.
-        let beginning = digest_of(earlier_size).await?;
+        let beginning_digest = digest_of(earlier_size).await?;
         let file = match backend.stat(&path).await.map_err(|error| self.pass.source_error(error))?.entry {
             Entry::File(file) if file.size >= earlier_size => {
                 File { digest: Some(digest_of(file.size).await?), ..file }
             }
             _ => return Err(FileError::Changed),
         };
-        if digest_of(earlier_size).await? != beginning {
+        if digest_of(earlier_size).await? != beginning_digest {
             return Err(FileError::Changed);
         }
         row.entry = Entry::File(file);
@@ -419,7 +421,8 @@ impl Writer {
             return Err(FileError::Changed);
         }
         let file = File { digest: Some(digest), ..file };
-        if self.reuse(row, &file, attributes, candidates, true).await? {
+        let holds_memory = true;
+        if self.reuse(row, &file, attributes, candidates, holds_memory).await? {
             return Ok(Outcome::Reused);
         }
 
@@ -427,9 +430,9 @@ impl Writer {
         // disk meanwhile.
         self.pass.set_aside(&row.path, file.digest, Method::Link).await?;
         self.pass.meter.copied(file.size);
-        let typed = self.pass.source(row).0.attributes_to_write(&row.path, attributes);
-        let written = self.pass.to_write(row, &file, attributes, candidates.target_row.as_ref()).await?;
-        let put = || self.pass.target.put(&row.path, &written, &typed, data.clone());
+        let target_attributes = self.pass.source(row).0.attributes_to_write(&row.path, attributes);
+        let target_file = self.pass.to_write(row, &file, attributes, candidates.target_row.as_ref()).await?;
+        let put = || self.pass.target.put(&row.path, &target_file, &target_attributes, data.clone());
         let Written { tag, checked } =
             slot.run(Step::Target, self.spool.during((row, 0, &data), deliver(&self.pass.meter, put))).await?;
         drop(data);
@@ -474,7 +477,7 @@ impl Writer {
     pub(crate) async fn report_dropped(&self, row: &Listed, attributes: &Attributes) -> Result<(), TransferError> {
         const TAGS_NOT_SHOWN: &str =
             "its tags were sent, but the store keeps none, or the credentials may not read them";
-        let mut dropped =
+        let mut loss_message =
             self.pass.target.keeps_attributes().then(|| self.pass.target.dropped_attributes(attributes)).flatten();
         let only_tags = || Attributes { tags: attributes.tags.clone(), ..Attributes::default() };
         // If the target claims to keep tags, check that it really shows them.
@@ -482,9 +485,12 @@ impl Writer {
             && self.pass.target.dropped_attributes(&only_tags()).is_none()
             && !Box::pin(self.shows_tags(&row.path)).await?
         {
-            dropped =
-                Some(dropped.map_or_else(|| TAGS_NOT_SHOWN.to_owned(), |others| format!("{others}; {TAGS_NOT_SHOWN}")));
+            loss_message =
+                Some(loss_message.map_or_else(
+                    || TAGS_NOT_SHOWN.to_owned(),
+                    |other_losses| format!("{other_losses}; {TAGS_NOT_SHOWN}"),
+                ));
         }
-        dropped.map_or(Ok(()), |what| self.pass.report(&row.path, FileReason::MetadataDropped, &what))
+        loss_message.map_or(Ok(()), |what| self.pass.report(&row.path, FileReason::MetadataDropped, &what))
     }
 }

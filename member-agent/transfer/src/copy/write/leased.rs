@@ -76,7 +76,7 @@ impl Writer {
     /// Never returns; it stops inviting when the run shuts down.
     async fn keep_nodes(&self, cluster: Arc<dyn Cluster>, work: Payload) -> Infallible {
         let limits = self.pass.job.limits();
-        let wanted = machines_for(work);
+        let wanted_machines = machines_for(work);
         let pool = self.pool.get_or_init(|| Pool::new(cluster, work, limits));
         let settings = Settings {
             streams: limits.streams,
@@ -90,17 +90,17 @@ impl Writer {
             settings,
             self.pass.target.name(),
             self.pass.job.target.context.clone(),
-            wanted - 1,
+            wanted_machines - 1,
         );
-        pool.expect(wanted.min(sessions.invite() + 1));
-        let invite = async move {
-            let mut shares = 1;
+        pool.expect(wanted_machines.min(sessions.invite() + 1));
+        let keep_inviting = async move {
+            let mut counted_shares = 1;
             loop {
                 // If the number of streams is fixed, it applies to all machines together and does not grow with their
                 // number.
-                let more = if self.pass.flow.adapts { pool.shares().saturating_sub(shares) } else { 0 };
-                self.pass.streams.add_permits(more * self.pass.flow.most_parts);
-                shares += more;
+                let new_shares = if self.pass.flow.adapts { pool.shares().saturating_sub(counted_shares) } else { 0 };
+                self.pass.streams.add_permits(new_shares * self.pass.flow.most_parts);
+                counted_shares += new_shares;
                 tokio::time::sleep(INVITE_INTERVAL).await;
                 // Stop reserving work for invited nodes that have not joined by now.
                 pool.expect(0);
@@ -109,7 +109,7 @@ impl Writer {
             }
         };
         tokio::select! {
-            never = invite => never,
+            never = keep_inviting => never,
             () = self.pass.buffered.ending() => std::future::pending().await,
         }
     }
@@ -139,17 +139,17 @@ impl Writer {
             let lease = self.pass.buffered.read(pool.lease(&self.pass.flow, load, bytes)).await;
             let Some(node) = &lease.node else { return Offered::Here(Some(lease)) };
             self.pass.buffered.read(pool.cluster.charge(bytes)).await;
-            let held = self.pass.buffered.hold();
+            let pause_token = self.pass.buffered.hold();
             let outcome = node.ask(task.clone()).await;
             // After a failure or a lost connection, the node may still write the file.
             if let (Task::File(file), None | Some(Outcome::Failed(_))) = (&task, &outcome) {
                 pool.doubt(&file.source.path);
             }
             match outcome {
-                Some(done @ (Outcome::File(_) | Outcome::Part(..))) => return Offered::Done((done, held)),
+                Some(success @ (Outcome::File(_) | Outcome::Part(..))) => return Offered::Done((success, pause_token)),
                 Some(Outcome::Declined | Outcome::Failed(_)) => return Offered::Here(None),
                 Some(Outcome::Returned) | None => {
-                    drop((held, lease));
+                    drop((pause_token, lease));
                     tokio::time::sleep(SETTLE).await;
                 }
             }
@@ -171,17 +171,20 @@ impl Writer {
     /// Offers a single-part file to the other nodes, and records it as done if one copies it. A file stays on this
     /// machine if the target may already have its contents, or if they are in the spool.
     pub(crate) async fn offer_file(&self, row: &Listed, candidates: &Candidates) -> Result<Offered<()>, TransferError> {
-        let is_new = candidates.target_row.is_none()
+        let needs_transfer = candidates.target_row.is_none()
             && candidates.old_name.is_none()
             && self.spool.leftover(row, 0, row.size()).is_none();
-        let (Some(pool), Entry::File(listed), true) = (self.pool_for(row), &row.entry, is_new) else {
+        let (Some(pool), Entry::File(listed_file)) = (self.pool_for(row), &row.entry) else {
             return Ok(Offered::Here(None));
         };
+        if !needs_transfer {
+            return Ok(Offered::Here(None));
+        }
         let is_described = self.pass.detail(row) == Detail::Full;
-        let task = Task::File(FileTask { source: source_file(row), listed: (*listed).into(), is_described });
-        match Box::pin(self.offer(pool, Load::File, listed.size, task)).await {
-            Offered::Done((Outcome::File(CopiedFile { file, target_tag, dropped }), _held)) => {
-                self.pass.meter.copied(listed.size);
+        let task = Task::File(FileTask { source: source_file(row), listed: (*listed_file).into(), is_described });
+        match Box::pin(self.offer(pool, Load::File, listed_file.size, task)).await {
+            Offered::Done((Outcome::File(CopiedFile { file, target_tag, dropped }), _pause_token)) => {
+                self.pass.meter.copied(listed_file.size);
                 dropped.map_or(Ok(()), |what| self.pass.report(&row.path, FileReason::MetadataDropped, &what))?;
                 self.done(row, Entry::File(file.into()), Tag(target_tag)).await?;
                 Ok(Offered::Done(()))

@@ -46,8 +46,9 @@ async fn refuse_edited(pass: &Arc<Pass>) -> Result<(), TransferError> {
     if pass.job.mode.is_exact() || pass.target.capabilities().has_directories() {
         return Ok(());
     }
-    let mut page = pass.steps.removals(true, None)?;
-    while let Some(last) = page.last() {
+    let early = true;
+    let mut page = pass.steps.removals(early, None)?;
+    while let Some(last_removal) = page.last() {
         for PlannedRemoval { path, .. } in &page {
             let Some(target_row) = pass.at_target.get(path)?.filter(|target_row| !target_row.entry.is_directory())
             else {
@@ -56,13 +57,13 @@ async fn refuse_edited(pass: &Arc<Pass>) -> Result<(), TransferError> {
             if is_as_written(pass, &target_row).await? {
                 continue;
             }
-            for blocked in std::iter::successors(Some(path.clone()), RelativePath::parent) {
-                if pass.steps.is_obstructed(&blocked)? && pass.steps.writes.get(&blocked)?.is_some() {
-                    pass.report(&blocked, FileReason::Refused, EDITED)?;
+            for blocked_path in std::iter::successors(Some(path.clone()), RelativePath::parent) {
+                if pass.steps.is_obstructed(&blocked_path)? && pass.steps.writes.get(&blocked_path)?.is_some() {
+                    pass.report(&blocked_path, FileReason::Refused, EDITED)?;
                 }
             }
         }
-        page = pass.steps.removals(true, Some(&last.path))?;
+        page = pass.steps.removals(early, Some(&last_removal.path))?;
     }
     Ok(())
 }
@@ -81,15 +82,17 @@ async fn probe_file(pass: &Pass, row: &Listed) -> Result<(), TransferError> {
 
 /// Postpones the removal of the entries that block writes to a later pass, and reports the blocked writes as refused.
 pub(crate) async fn hold_back(pass: &Arc<Pass>) -> Result<(), TransferError> {
-    let mut after = None;
-    while let Some(rows) = pass.next_writes(&mut after, Some(true)).await? {
+    let mut cursor = None;
+    let only_obstructed = Some(true);
+    while let Some(rows) = pass.next_writes(&mut cursor, only_obstructed).await? {
         for row in rows {
             if !pass.listing.reported(&row.path)?.is_some_and(FileReason::is_failure) {
                 pass.report(&row.path, FileReason::Refused, HELD_BACK)?;
             }
         }
     }
-    let held = pass.steps.hold_back(true)?;
-    pass.tally().held_back += held;
+    let early = true;
+    let held_count = pass.steps.hold_back(early)?;
+    pass.tally().held_back += held_count;
     Ok(())
 }

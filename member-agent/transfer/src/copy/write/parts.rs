@@ -51,13 +51,14 @@ impl Writer {
     ) -> Result<(), FileError> {
         // Begin or resume the upload, and copy the missing parts: concurrently, unless the target needs them in order.
         let part_size = self.upload_part_size(row, file.size)?;
-        let count = usize::try_from(file.size.div_ceil(part_size)).unwrap_or(usize::MAX);
-        let (upload, written_parts, already_complete) =
-            self.open_upload(row, file, attributes, (count, part_size)).await?;
-        let mut parts = self.reuse_parts(written_parts, count, file.size, part_size);
-        let missing: Vec<usize> = (0..count).filter(|number| parts[*number].is_none()).collect();
-        for together in missing.chunks(if self.pass.target.part_limits().in_order { 1 } else { usize::MAX }) {
-            let copied = self.pass.for_parts(together.to_vec(), self.pass.flow.turn().await, |number| {
+        let part_count = usize::try_from(file.size.div_ceil(part_size)).unwrap_or(usize::MAX);
+        let (upload, written_parts, completed_tag) =
+            self.open_upload(row, file, attributes, (part_count, part_size)).await?;
+        let mut parts = self.reuse_parts(written_parts, part_count, file.size, part_size);
+        let missing_numbers: Vec<usize> = (0..part_count).filter(|number| parts[*number].is_none()).collect();
+        let group_size = if self.pass.target.part_limits().in_order { 1 } else { usize::MAX };
+        for group in missing_numbers.chunks(group_size) {
+            let copy_group = self.pass.for_parts(group.to_vec(), self.pass.flow.turn().await, |number| {
                 let writer = self.clone();
                 let row = row.clone();
                 let upload = upload.clone();
@@ -65,14 +66,14 @@ impl Writer {
                 let offset = number as u64 * part_size;
                 let length = part_length(file.size, part_size, number);
                 async move {
-                    let copied = writer.copy_part(&row, delta.as_deref(), &upload, number, offset, length).await;
-                    if let Err(FileError::Other(error)) = &copied {
+                    let part_result = writer.copy_part(&row, delta.as_deref(), &upload, number, offset, length).await;
+                    if let Err(FileError::Other(error)) = &part_result {
                         writer.pass.buffered.before_failing(Some(error)).await;
                     }
-                    copied
+                    part_result
                 }
             });
-            for part in copied.await? {
+            for part in copy_group.await? {
                 let number = part.number as usize;
                 parts[number] = Some(part);
             }
@@ -80,50 +81,51 @@ impl Writer {
 
         // Check the file's digest before the completion replaces the target's file.
         let parts: Vec<DonePart> = parts.into_iter().flatten().collect();
-        let values: Arc<Vec<ChainingValue>> = Arc::new(parts.iter().map(|part| part.value).collect());
+        let part_hashes: Arc<Vec<ChainingValue>> = Arc::new(parts.iter().map(|part| part.value).collect());
         // The hashes of the parts combine into the digest, so the parts of earlier attempts need not be read again.
-        let digest = merge(file.size, part_size, &values);
+        let digest = merge(file.size, part_size, &part_hashes);
         if row.entry.digest().is_some_and(|expected| expected != digest) {
             return Err(FileError::Changed);
         }
 
         // Complete the upload, unless an earlier run has done so.
-        let Written { tag: target_tag, checked } = match already_complete {
+        let Written { tag: target_tag, checked } = match completed_tag {
             Some(tag) => Written { tag, checked: false },
             None => {
                 self.pass.set_aside(&row.path, Some(digest), Method::Link).await?;
                 let receipts: Vec<_> = parts.iter().map(|part| part.receipt.clone()).collect();
-                let written =
+                let target_file =
                     self.pass.to_write(row, file, attributes, self.pass.at_target.get(&row.path)?.as_ref()).await?;
-                let completed = self.pass.target.complete(&row.path, &upload, &written, &receipts).await;
+                let completion = self.pass.target.complete(&row.path, &upload, &target_file, &receipts).await;
                 // The caller starts the file again after this error, so its bytes must not stay counted as done.
-                if completed.as_ref().is_err_and(TransferError::lost_part) {
+                if completion.as_ref().is_err_and(TransferError::lost_part) {
                     self.give_up(&row.path, &upload).await?;
                     self.pass.meter.subtract_done(file.size);
                 }
-                completed?
+                completion?
             }
         };
 
         // Read back the parts that the target's own checksum does not vouch for.
-        let mut read_back: Vec<usize> = (0..count).collect();
+        let mut numbers_to_read_back: Vec<usize> = (0..part_count).collect();
         if self.pass.trusts(checked) {
             // Parts that an earlier run wrote into a directory are read back, because anybody may have changed the
             // unfinished file since.
-            read_back.retain(|number| !self.target_is_store() && missing.binary_search(number).is_err());
+            numbers_to_read_back
+                .retain(|number| !self.target_is_store() && missing_numbers.binary_search(number).is_err());
         } else {
             self.pass.bypass_page_cache(&row.path).await?;
         }
         let are_parts_equal = self
             .pass
-            .for_parts(read_back, None, |number| {
+            .for_parts(numbers_to_read_back, None, |number| {
                 let writer = self.clone();
                 let path = row.path.clone();
                 let tag = target_tag.clone();
-                let value = values[number];
+                let part_hash = part_hashes[number];
                 let offset = number as u64 * part_size;
                 let length = part_length(file.size, part_size, number);
-                async move { writer.verify_part(&path, &tag, offset, length, value).await }
+                async move { writer.verify_part(&path, &tag, offset, length, part_hash).await }
             })
             .await?;
         if are_parts_equal.contains(&false) {
@@ -238,37 +240,38 @@ impl Writer {
         row: &Listed,
         file: &File,
         attributes: &Attributes,
-        (count, part_size): (usize, u64),
+        (part_count, part_size): (usize, u64),
     ) -> Result<(String, Vec<DonePart>, Option<Tag>), TransferError> {
-        let recorded = self.pass.journal.upload(&self.pass.job.id, &row.path)?;
-        if let Some(recorded) = recorded {
+        let recorded_upload = self.pass.journal.upload(&self.pass.job.id, &row.path)?;
+        if let Some(recorded_upload) = recorded_upload {
             let parts = self.pass.journal.parts(&self.pass.job.id, &row.path)?;
-            if recorded.source_tag == row.tag && recorded.part_size == part_size {
+            if recorded_upload.source_tag == row.tag && recorded_upload.part_size == part_size {
                 // Completing the upload again is safe, because the backend recognizes an already completed upload by
                 // its checksum.
-                let only_completes = parts.len() == count && self.target_is_store();
-                if only_completes || self.pass.target.can_continue(&row.path, &recorded.upload).await? {
-                    return Ok((recorded.upload, parts, None));
+                let lacks_only_completion = parts.len() == part_count && self.target_is_store();
+                if lacks_only_completion || self.pass.target.can_continue(&row.path, &recorded_upload.upload).await? {
+                    return Ok((recorded_upload.upload, parts, None));
                 }
                 // A file of the right size shows that the upload was completed, except in a mirror, where it may be the
                 // file that the upload was to replace.
                 if let Some(target_row) = self.pass.at_target.get(&row.path)?
                     && !self.pass.job.mode.is_in_place()
                     && target_row.size() == file.size
-                    && parts.len() == count
+                    && parts.len() == part_count
                 {
-                    return Ok((recorded.upload, parts, Some(target_row.tag)));
+                    return Ok((recorded_upload.upload, parts, Some(target_row.tag)));
                 }
             }
-            self.pass.target.abort(&row.path, &recorded.upload).await?;
+            self.pass.target.abort(&row.path, &recorded_upload.upload).await?;
         }
 
         // Nothing can be resumed, so begin a new upload.
         if self.target_is_store() {
             self.announce(&row.path, UNRECORDED_UPLOAD)?;
         }
-        let typed = self.pass.source(row).0.attributes_to_write(&row.path, attributes);
-        let upload = self.pass.flow.observe(Step::Target, self.pass.target.begin(&row.path, file, &typed)).await?;
+        let target_attributes = self.pass.source(row).0.attributes_to_write(&row.path, attributes);
+        let upload =
+            self.pass.flow.observe(Step::Target, self.pass.target.begin(&row.path, file, &target_attributes)).await?;
         let path = row.path.clone();
         let source_tag = row.tag.clone();
         self.pass.journal.begin(&self.pass.job.id, &Upload { path, upload: upload.clone(), part_size, source_tag })?;
@@ -303,41 +306,47 @@ impl Writer {
             let slot = self.pass.flow.admit(Load::Part, length).await?;
             match self.spool.read(row, offset, length).await {
                 Some(data) => (data, slot),
-                None => (slot.read_part(|at, length| self.pass.read(row, offset + at, length)).await?, slot),
+                None => (
+                    slot.read_part(|offset_in_part, length| self.pass.read(row, offset + offset_in_part, length))
+                        .await?,
+                    slot,
+                ),
             }
         };
 
         // Hash and write it. If the target stalls, the data is spooled to disk meanwhile.
-        let _held = self.pass.buffered.hold();
-        let value = self.pass.flow.time(Step::Hash, hash(data.clone(), move |data| part_value(offset, data))).await?;
+        let _pause_token = self.pass.buffered.hold();
+        let part_hash =
+            self.pass.flow.time(Step::Hash, hash(data.clone(), move |data| part_value(offset, data))).await?;
         self.pass.meter.copied(length);
         let put =
             deliver(&self.pass.meter, || self.pass.target.put_part(&row.path, upload, number, offset, data.clone()));
         let receipt = slot.run(Step::Target, self.spool.during((row, offset, &data), put)).await?;
         drop((data, slot));
-        self.record_part(part, value, receipt).await
+        self.record_part(part, part_hash, receipt).await
     }
 
-    /// Reads a part back from the target, and returns whether it has the expected hash `value`. A local file is hashed
-    /// as it is read, so no memory is reserved for it.
+    /// Reads a part back from the target, and returns whether it has `expected_hash`. A local file is hashed as it is
+    /// read, so no memory is reserved for it.
     async fn verify_part(
         &self,
         path: &RelativePath,
         tag: &Tag,
         offset: u64,
         length: u64,
-        value: ChainingValue,
+        expected_hash: ChainingValue,
     ) -> Result<bool, TransferError> {
         if let Some(directory) = self.pass.target.as_any().and_then(|target| target.downcast_ref::<LocalBackend>()) {
             let mut hasher = Box::new(blake3::Hasher::new());
             hasher.set_input_offset(offset);
             let read_back =
                 self.pass.flow.time(Step::Target, directory.hash(path, tag, offset, length, hasher)).await?;
-            return Ok(read_back.count() == length && read_back.finalize_non_root() == value);
+            return Ok(read_back.count() == length && read_back.finalize_non_root() == expected_hash);
         }
         let _memory = self.pass.flow.memory(length).await?;
         let read_back =
             self.pass.flow.time(Step::Target, self.pass.target.read(path, Some(tag), offset, length)).await?;
-        Ok(read_back.len() as u64 == length && hash(read_back, move |data| part_value(offset, data)).await? == value)
+        Ok(read_back.len() as u64 == length
+            && hash(read_back, move |data| part_value(offset, data)).await? == expected_hash)
     }
 }

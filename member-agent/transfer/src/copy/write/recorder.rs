@@ -61,25 +61,26 @@ pub(crate) fn recorder(
     flow: Arc<Flow>,
 ) -> (Recorder, impl Future<Output = Result<(), TransferError>>) {
     let (sender, mut receiver) = mpsc::channel::<Waiting>(QUEUE);
-    let run = async move {
+    let commit_loop = async move {
         let mut batch = Vec::new();
         while receiver.recv_many(&mut batch, QUEUE).await > 0 {
             // Wait up to `LINGER` for more records, so that they share one commit.
             let deadline = Instant::now() + LINGER;
             // Parts are committed immediately, because a part blocks its stream while it waits.
-            let is_part = |(done, _): &Waiting| matches!(done[..], [Done::Part(_)]);
+            let is_part = |(records, _): &Waiting| matches!(records[..], [Done::Part(_)]);
             // Batches of local files finish so quickly that few are ever in flight, so `files_per_commit` is too low
             // for them. Wait for a minimum number of batches, so that they still share a commit.
-            let fewest = if batch.iter().any(|(done, _)| done.len() > 1) { flow.open_files() / 2 } else { 0 };
-            while batch.len() < flow.files_per_commit().max(fewest) && !batch.iter().any(is_part) {
+            let min_batches =
+                if batch.iter().any(|(records, _)| records.len() > 1) { flow.open_files() / 2 } else { 0 };
+            while batch.len() < flow.files_per_commit().max(min_batches) && !batch.iter().any(is_part) {
                 let Ok(1..) = timeout_at(deadline, receiver.recv_many(&mut batch, QUEUE)).await else { break };
             }
 
             // Sync the files at the target, then commit the records, and then wake their senders.
-            let (done, waiting): (Vec<_>, Vec<_>) = std::mem::take(&mut batch).into_iter().unzip();
-            let done: Vec<_> = done.into_iter().flatten().collect();
+            let (records, waiters): (Vec<_>, Vec<_>) = std::mem::take(&mut batch).into_iter().unzip();
+            let records: Vec<_> = records.into_iter().flatten().collect();
             if let Some(target) = &target {
-                let files = written_files(&done, &**target, (&journal, &job))?;
+                let files = written_files(&records, &**target, (&journal, &job))?;
                 if !files.is_empty() {
                     target.sync(&files).await?;
                 }
@@ -87,15 +88,15 @@ pub(crate) fn recorder(
             let journal = journal.clone();
             let job = job.clone();
             let operation = operation.clone();
-            blocking(move || journal.record_for(&job, &operation, &done)).await?;
-            for waiting in waiting {
+            blocking(move || journal.record_for(&job, &operation, &records)).await?;
+            for waiter in waiters {
                 // The receiver is gone if its stream was aborted.
-                let _ = waiting.send(());
+                let _ = waiter.send(());
             }
         }
         Ok(())
     };
-    (Recorder { sender }, run)
+    (Recorder { sender }, commit_loop)
 }
 
 /// Returns the target's files that must be synced before `done` is recorded, including the temporary files of

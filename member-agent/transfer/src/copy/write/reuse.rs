@@ -209,12 +209,12 @@ impl Writer {
         row: &Listed,
         candidates: &Candidates,
     ) -> Result<bool, FileError> {
-        let Entry::File(listed) = &row.entry else { return self.keep_link(row, candidates).await };
+        let Entry::File(listed_file) = &row.entry else { return self.keep_link(row, candidates).await };
         // A check has no digest to compare with here, so it verifies the target's file in another way.
-        if self.pass.job.mode == Mode::Check && listed.digest.is_none() {
+        if self.pass.job.mode == Mode::Check && listed_file.digest.is_none() {
             return match &candidates.target_row {
-                Some(target_row) if Box::pin(self.has_undigested(row, listed, candidates)).await? => {
-                    self.keep_file(row, listed, &Attributes::default(), target_row).await
+                Some(target_row) if Box::pin(self.has_undigested(row, listed_file, candidates)).await? => {
+                    self.keep_file(row, listed_file, &Attributes::default(), target_row).await
                 }
                 _ => Ok(false),
             };
@@ -226,29 +226,31 @@ impl Writer {
 
         // Keep the target's file if it has the recorded digest and the source is unchanged. A job that reads everything
         // again does not take this shortcut for a file that has lost attributes.
-        let at_target = *candidates.target_digest.get_or_try_init(|| self.digest_at_target(row, candidates)).await?;
+        let target_digest =
+            *candidates.target_digest.get_or_try_init(|| self.digest_at_target(row, candidates)).await?;
         let is_unchanged = |done: &&DoneFile| !self.pass.job.rereads_source && self.pass.is_unchanged(row, done);
         if let Some(done) = candidates.recorded.as_ref().filter(is_unchanged)
             && let (Entry::File(file), Some(target_row)) = (done.entry.clone(), &candidates.target_row)
-            && at_target.is_some()
-            && file.digest == at_target
+            && target_digest.is_some()
+            && file.digest == target_digest
             && !(self.pass.job.rereads() && self.pass.journal.loss(&self.pass.job.id, &row.path)?.is_some())
         {
             return self.keep_file(row, &file, &Attributes::default(), target_row).await;
         }
 
         // With no file to compare at this path or an old one, only the previous copy can help.
-        if at_target.is_none() && candidates.old_name.is_none() {
+        if target_digest.is_none() && candidates.old_name.is_none() {
             return Ok(self.copy_from_previous(row, candidates.in_previous.as_ref().filter(is_unchanged)).await?);
         }
 
         // Otherwise find the source's digest, and look for a file at the target that has it.
-        let Some(digest) = self.source_digest(row, candidates, at_target).await? else { return Ok(false) };
+        let Some(digest) = self.source_digest(row, candidates, target_digest).await? else { return Ok(false) };
         let Entry::File(file) = self.describe(row).await? else { return Ok(false) };
         let file = File { digest: Some(digest), ..file };
         let attributes =
             if self.pass.job.mode == Mode::Check { Attributes::default() } else { self.attributes(row).await? };
-        self.reuse(row, &file, &attributes, candidates, false).await
+        let holds_memory = false;
+        self.reuse(row, &file, &attributes, candidates, holds_memory).await
     }
 
     /// Returns the digest of the target's file at the row's path, from the journal or by reading it. `None` if there is
@@ -258,8 +260,9 @@ impl Writer {
         row: &Listed,
         candidates: &Candidates,
     ) -> Result<Option<Digest>, FileError> {
-        let fits = |target_row: &&Listed| matches!(target_row.entry, Entry::File(file) if file.size == row.size());
-        let Some(target_row) = candidates.target_row.as_ref().filter(fits) else { return Ok(None) };
+        let has_same_size =
+            |target_row: &&Listed| matches!(target_row.entry, Entry::File(file) if file.size == row.size());
+        let Some(target_row) = candidates.target_row.as_ref().filter(has_same_size) else { return Ok(None) };
         if let Some(done) =
             candidates.intact().filter(|done| !self.pass.job.rereads() || !matches!(done.entry, Entry::File(_)))
         {
@@ -282,13 +285,13 @@ impl Writer {
         }
     }
 
-    /// Returns the digest of the source's file, or `None` if it is cheaper to learn it by copying the file. `at_target`
-    /// is the digest of the target's file at the same path.
+    /// Returns the digest of the source's file, or `None` if it is cheaper to learn it by copying the file.
+    /// `target_digest` is the digest of the target's file at the same path.
     async fn source_digest(
         self: &Arc<Self>,
         row: &Listed,
         candidates: &Candidates,
-        at_target: Option<Digest>,
+        target_digest: Option<Digest>,
     ) -> Result<Option<Digest>, FileError> {
         if self.pass.job.source_root.is_some() {
             return Ok(row.entry.digest());
@@ -313,7 +316,7 @@ impl Writer {
         });
         let may_read = match lookup {
             Lookup::Record => return Ok(record.and_then(|done| done.entry.digest())),
-            Lookup::Target => return Ok(at_target),
+            Lookup::Target => return Ok(target_digest),
             Lookup::Skip => return Ok(None),
             Lookup::Ask => false,
             Lookup::AskOrRead => true,
@@ -338,11 +341,11 @@ impl Writer {
         candidates: &Candidates,
         holds_memory: bool,
     ) -> Result<bool, FileError> {
-        // `equal` is the target's file at the same path, if it has the right digest.
-        let equal =
+        // The target's file at the same path, if it has the right digest.
+        let equal_file =
             if candidates.target_digest.get() == Some(&file.digest) { candidates.target_row.as_ref() } else { None };
         // Find a file of the target that has the right contents: the one at this path, or one that is to be removed.
-        let from = match (equal, file.digest) {
+        let reused_file = match (equal_file, file.digest) {
             (Some(target_row), _) if !self.needs_new_metadata(row, file, attributes, candidates).await? => {
                 return self.keep_file(row, file, attributes, target_row).await;
             }
@@ -354,25 +357,37 @@ impl Writer {
             },
             (None, _) => None,
         };
-        let Some(from) = from else { return Ok(false) };
+        let Some(reused_file) = reused_file else { return Ok(false) };
         // A kept version may still need the file under its old name.
-        if equal.is_none() {
-            self.pass.set_aside(&from.path, None, Method::Copy).await?;
+        if equal_file.is_none() {
+            self.pass.set_aside(&reused_file.path, None, Method::Copy).await?;
         }
         // A table needs the old name until its commits have changed. Only an object store's rename, which copies the
         // object, leaves the old name in place.
-        let is_in_table = equal.is_none() && self.pass.tables.around(&from.path).next().is_some();
-        // When a given version is copied, the file may be missing from every source. `typed` is then `None`, and
-        // `attributes` is used without a guessed content type.
-        let typed =
+        let is_in_table = equal_file.is_none() && self.pass.tables.around(&reused_file.path).next().is_some();
+        // When a given version is copied, the file may be missing from every source. `target_attributes` is then
+        // `None`, and `attributes` is used without a guessed content type.
+        let target_attributes =
             self.pass.sources.get(row.mount).map(|mount| mount.backend.attributes_to_write(&row.path, attributes));
-        let moved = self.pass.to_write(row, file, attributes, Some(&from)).await?;
-        let renamed = if is_in_table && self.pass.target.capabilities().has_directories() {
-            self.pass.target.copy_server_side(&row.path, &moved, &*self.pass.target, &from.path, &from.tag)
+        let target_file = self.pass.to_write(row, file, attributes, Some(&reused_file)).await?;
+        let rename_or_copy = if is_in_table && self.pass.target.capabilities().has_directories() {
+            self.pass.target.copy_server_side(
+                &row.path,
+                &target_file,
+                &*self.pass.target,
+                &reused_file.path,
+                &reused_file.tag,
+            )
         } else {
-            self.pass.target.rename(&from.path, &from.tag, &row.path, &moved, typed.as_ref().unwrap_or(attributes))
+            self.pass.target.rename(
+                &reused_file.path,
+                &reused_file.tag,
+                &row.path,
+                &target_file,
+                target_attributes.as_ref().unwrap_or(attributes),
+            )
         };
-        let Some(written) = none_if_refused(self.inside_store(&row.path, file, renamed).await)? else {
+        let Some(written) = none_if_refused(self.inside_store(&row.path, file, rename_or_copy).await)? else {
             return Ok(false);
         };
 
@@ -385,18 +400,21 @@ impl Writer {
         if is_verified {
             self.pass.meter.unchanged(file.size);
             self.report_dropped(row, attributes).await?;
-            match equal {
+            match equal_file {
                 Some(_) => self.pass.name_change(&row.path, FileReason::Changed, "only its metadata")?,
-                None => self.pass.name_change(&row.path, FileReason::Renamed, &format!("from {}", from.path))?,
+                None => self.pass.name_change(&row.path, FileReason::Renamed, &format!("from {}", reused_file.path))?,
             }
-            let work =
-                Changes { changed: equal.is_some().into(), renamed: equal.is_none().into(), ..Changes::default() };
+            let work = Changes {
+                changed: equal_file.is_some().into(),
+                renamed: equal_file.is_none().into(),
+                ..Changes::default()
+            };
             self.done_by(work, row, Entry::File(*file), written.tag).await?;
-            if equal.is_some() {
+            if equal_file.is_some() {
                 self.pass.tally().changed += 1;
             } else {
                 if !is_in_table {
-                    self.pass.steps.confirm_rename(&from.path)?;
+                    self.pass.steps.confirm_rename(&reused_file.path)?;
                 }
                 self.pass.tally().renamed += 1;
             }
@@ -421,18 +439,18 @@ impl Writer {
         if candidates.intact().is_some_and(|done| done.entry != entry && done.entry != entry.without_digest()) {
             return Ok(true);
         }
-        let is_object = self.pass.job.mode != Mode::Check
+        let is_source_an_object = self.pass.job.mode != Mode::Check
             && self.pass.sources.get(row.mount).is_some_and(|mount| mount.backend.keeps_attributes());
         // A killed pass may have written the same contents with another mode or time, which the journal does not know.
         if self.pass.job.mode != Mode::Check {
-            let written = if_present(self.pass.target.written_as(&row.path).await)?.flatten();
-            if written.is_some_and(|written| written != File { digest: None, ..*file }) {
+            let stored_metadata = if_present(self.pass.target.written_as(&row.path).await)?.flatten();
+            if stored_metadata.is_some_and(|stored_metadata| stored_metadata != File { digest: None, ..*file }) {
                 return Ok(true);
             }
             // The object lacks Fluvial's metadata, so it stores no mode. A private or executable file would get the
             // default mode when it is downloaded. Rewrite the object if the journal records it, and otherwise report
             // the loss.
-            if written.is_none() && !is_object && file.mode != FILE_MODE {
+            if stored_metadata.is_none() && !is_source_an_object && file.mode != FILE_MODE {
                 if candidates.intact().is_some() {
                     return Ok(true);
                 }
@@ -442,20 +460,20 @@ impl Writer {
         }
         // Skip the comparison for a file from a folder, which has no attributes, and whose copy may have a guessed
         // content type. An object without attributes is still compared, because it may have lost its last tag.
-        if *attributes == Attributes::default() && !is_object {
+        if *attributes == Attributes::default() && !is_source_an_object {
             return Ok(false);
         }
-        let differs = self.pass.target.attributes(&row.path).await? != *attributes;
-        if !differs {
+        let attributes_differ = self.pass.target.attributes(&row.path).await? != *attributes;
+        if !attributes_differ {
             self.pass.journal.forget_loss(&self.pass.job.id, &row.path)?;
         }
         // An equal object that another tool wrote keeps its own attributes, which saves a transfer. A directory marker
         // is rewritten anyway, because it has no contents to transfer.
-        if differs && candidates.intact().is_none() && raw_keys::marked_directory(&row.path).is_none() {
+        if attributes_differ && candidates.intact().is_none() && raw_keys::marked_directory(&row.path).is_none() {
             let why = "an equal object was taken over with the content type, metadata and tags that it had";
             return self.pass.report(&row.path, FileReason::MetadataDropped, why).map(|()| false);
         }
-        Ok(differs)
+        Ok(attributes_differ)
     }
 
     /// Keeps the target's file, whose contents are right: corrects its mode and time, and records it as done. Returns
@@ -470,17 +488,18 @@ impl Writer {
         let tag = if self.pass.job.mode == Mode::Check {
             target_row.tag.clone()
         } else {
-            let adjusted = self.pass.to_write(row, file, attributes, Some(target_row)).await?;
-            let tag = match self.pass.target.set_mode_and_time(&row.path, &target_row.tag, &adjusted).await {
+            let target_file = self.pass.to_write(row, file, attributes, Some(target_row)).await?;
+            let tag = match self.pass.target.set_mode_and_time(&row.path, &target_row.tag, &target_file).await {
                 // The file is another user's, or has a hard link elsewhere, so it is replaced instead.
                 Err(TransferError::Denied { .. } | TransferError::Changed { .. }) => return Ok(false),
                 tag => tag?,
             };
             // A change of mode can be reported only for a folder, because a store's listing has no modes.
-            if let (Entry::File(old), Detail::Full) = (&target_row.entry, self.pass.target.verify_detail())
-                && old.mode != written_mode(adjusted.mode)
+            if let (Entry::File(old_file), Detail::Full) = (&target_row.entry, self.pass.target.verify_detail())
+                && old_file.mode != written_mode(target_file.mode)
             {
-                let message = format!("only its mode, from {:o} to {:o}", old.mode, written_mode(adjusted.mode));
+                let message =
+                    format!("only its mode, from {:o} to {:o}", old_file.mode, written_mode(target_file.mode));
                 self.pass.name_change(&row.path, FileReason::Changed, &message)?;
             }
             tag
@@ -505,27 +524,32 @@ impl Writer {
         Ok(true)
     }
 
-    /// Copies an unchanged file server-side from the dataset's previous copy, where `old` is its record. Returns
-    /// `false` if there is no record or the file is gone or damaged, so that it is transferred.
-    async fn copy_from_previous(self: &Arc<Self>, row: &Listed, old: Option<&DoneFile>) -> Result<bool, TransferError> {
+    /// Copies an unchanged file server-side from the dataset's previous copy, where `previous_record` is its record.
+    /// Returns `false` if there is no record or the file is gone or damaged, so that it is transferred.
+    async fn copy_from_previous(
+        self: &Arc<Self>,
+        row: &Listed,
+        previous_record: Option<&DoneFile>,
+    ) -> Result<bool, TransferError> {
         if self.pass.job.mode.is_in_place() {
             return Ok(false);
         }
-        let Some((previous, DoneFile { entry: Entry::File(file), target_tag, .. })) =
-            self.pass.previous.as_ref().zip(old)
+        let Some((previous_copy, DoneFile { entry: Entry::File(file), target_tag, .. })) =
+            self.pass.previous.as_ref().zip(previous_record)
         else {
             return Ok(false);
         };
-        let copied = self.pass.target.copy_server_side(&row.path, file, &*previous.backend, &row.path, target_tag);
-        let copied = self.pass.flow.request(Step::Target, copied);
-        let Some(written) = none_if_refused(self.inside_store(&row.path, file, copied).await)? else {
+        let copy_call =
+            self.pass.target.copy_server_side(&row.path, file, &*previous_copy.backend, &row.path, target_tag);
+        let copy_call = self.pass.flow.request(Step::Target, copy_call);
+        let Some(written) = none_if_refused(self.inside_store(&row.path, file, copy_call).await)? else {
             return Ok(false);
         };
         if !self.is_verified(row, file, &written).await? {
             return Ok(false);
         }
         self.pass.meter.unchanged(file.size);
-        if let Some(loss) = self.pass.journal.loss(&previous.job, &row.path)? {
+        if let Some(loss) = self.pass.journal.loss(&previous_copy.job, &row.path)? {
             self.pass.report(&row.path, FileReason::MetadataDropped, &loss)?;
         }
         self.done_by(Changes::default(), row, Entry::File(*file), written.tag).await?;

@@ -85,15 +85,16 @@ impl Writer {
             return Ok(None);
         }
         // Ask the store for the listed version of the object, and for a checksum that can prove its copy.
-        let find = async {
+        let find_source = async {
             let (backend, path, tag) = self.locate_source(row).await?;
             let Some(bucket) = Objects::behind(&*backend) else { return Ok(None) };
-            Ok(bucket.provable(&path, &tag).await?.map(|source| (backend.clone(), tag, source)))
+            Ok(bucket.provable(&path, &tag).await?.map(|source_object| (backend.clone(), tag, source_object)))
         };
-        let found = self.pass.flow.request(Step::Source, find).await.map_err(|error| self.pass.source_error(error))?;
-        let Some((backend, tag, source)) = found else { return Ok(None) };
-        let Some(from) = Objects::behind(&*backend) else { return Ok(None) };
-        let Some(file) = self.file_to_copy(row, source.file(), candidates) else { return Ok(None) };
+        let provable_source =
+            self.pass.flow.request(Step::Source, find_source).await.map_err(|error| self.pass.source_error(error))?;
+        let Some((backend, tag, source_object)) = provable_source else { return Ok(None) };
+        let Some(source_bucket) = Objects::behind(&*backend) else { return Ok(None) };
+        let Some(file) = self.file_to_copy(row, source_object.file(), candidates) else { return Ok(None) };
         // Without a digest, the file must not have the path, size and time of another object that a kept version needs.
         if let Some(keeper) = self.pass.keeper.as_ref().filter(|_| file.digest.is_none())
             && keeper.has_other_object(&row.path, file, &tag).await?
@@ -107,9 +108,12 @@ impl Writer {
         if may_use_parts {
             self.announce(&row.path, UNRECORDED_COPY)?;
         }
-        let copied =
-            self.pass.flow.request(Step::Target, target.copy_proven((from, &source), &row.path, &file)).await?;
-        let Some(target_tag) = copied else {
+        let proven_tag = self
+            .pass
+            .flow
+            .request(Step::Target, target.copy_proven((source_bucket, &source_object), &row.path, &file))
+            .await?;
+        let Some(target_tag) = proven_tag else {
             // The failed copy may have replaced the target's file, so the file must be written whatever the target held
             // before.
             let _ = candidates.target_digest.set(None);
@@ -117,20 +121,20 @@ impl Writer {
         };
         self.pass.meter.copied(file.size);
         self.pass.meter.server_side.fetch_add(file.size, Ordering::Relaxed);
-        self.report_dropped(row, &source.attributes).await?;
+        self.report_dropped(row, &source_object.attributes).await?;
         let work = Changes { server_side: file.size, ..self.work_of_writing(row)? };
         self.done_by(work, row, Entry::File(file), target_tag).await?;
         Ok(Some(self.count_copied(row, (&file, &tag), candidates)?))
     }
 
-    /// The metadata to record for a row whose source object is `found`. `None` if the file must be read, because only a
-    /// digest could tell its versions apart.
-    fn file_to_copy(&self, row: &Listed, found: File, candidates: &Candidates) -> Option<File> {
-        let listed = (self.pass.detail(row) == Detail::Full).then_some(&row.entry);
+    /// The metadata to record for a row whose source object is `source_file`. `None` if the file must be read, because
+    /// only a digest could tell its versions apart.
+    fn file_to_copy(&self, row: &Listed, source_file: File, candidates: &Candidates) -> Option<File> {
+        let listed_entry = (self.pass.detail(row) == Detail::Full).then_some(&row.entry);
         let mut records = candidates.recorded.iter().chain(&candidates.old_name);
         let digest =
             row.entry.digest().or_else(|| records.find(|done| self.has_same_contents(row, None, done))?.entry.digest());
-        let replaced = candidates.recorded.as_ref().filter(|done| {
+        let replaced_record = candidates.recorded.as_ref().filter(|done| {
             // A record without a tag came from a manifest, so the target's own checksum is compared instead.
             let is_equal = self.has_same_contents(row, digest, done)
                 || candidates
@@ -139,7 +143,8 @@ impl Writer {
                     .is_some_and(|target_row| self.pass.has_same_checksum(row, target_row));
             !is_equal
         });
-        can_record(found, digest, listed, replaced.map(|done| &done.entry)).then_some(File { digest, ..found })
+        can_record(source_file, digest, listed_entry, replaced_record.map(|done| &done.entry))
+            .then_some(File { digest, ..source_file })
     }
 
     /// Whether the journal's record `done` has the same contents as `row`, judging by their digests or by the source's
@@ -158,14 +163,14 @@ impl Writer {
         (file, tag): (&File, &Tag),
         candidates: &Candidates,
     ) -> Result<Copied, TransferError> {
-        let has_etag = |other: &Tag| is_md5_tag(tag) && other == tag;
+        let is_same_etag = |other: &Tag| is_md5_tag(tag) && other == tag;
         let is_old_name =
-            |done: &&DoneFile| self.has_same_contents(row, file.digest, done) || has_etag(&done.target_tag);
-        if let Some(old) = candidates.old_name.as_ref().filter(is_old_name) {
-            self.pass.steps.mark_renamed(&old.path)?;
+            |done: &&DoneFile| self.has_same_contents(row, file.digest, done) || is_same_etag(&done.target_tag);
+        if let Some(old_record) = candidates.old_name.as_ref().filter(is_old_name) {
+            self.pass.steps.mark_renamed(&old_record.path)?;
             // A table needs the old name until its commits have changed.
-            if self.pass.tables.around(&old.path).next().is_none() {
-                self.pass.steps.confirm_rename(&old.path)?;
+            if self.pass.tables.around(&old_record.path).next().is_none() {
+                self.pass.steps.confirm_rename(&old_record.path)?;
             }
             self.pass.tally().renamed += 1;
             return Ok(Copied::Known);
@@ -173,7 +178,7 @@ impl Writer {
         let is_intact = |done: &DoneFile| {
             candidates.target_row.as_ref().is_some_and(|target_row| target_row.tag == done.target_tag)
         };
-        if candidates.target_row.as_ref().is_some_and(|target_row| has_etag(&target_row.tag))
+        if candidates.target_row.as_ref().is_some_and(|target_row| is_same_etag(&target_row.tag))
             && !candidates.recorded.as_ref().is_some_and(is_intact)
         {
             self.pass.tally().compared += 1;

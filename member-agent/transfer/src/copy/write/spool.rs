@@ -88,27 +88,27 @@ impl Spool {
             return delivery.await;
         }
         let mut delivery = pin!(delivery);
-        let file = || self.file(row, offset, data.len() as u64);
-        let spool = async || {
-            let (Some(file), data) = (file(), data.clone()) else { return };
+        let spool_path = || self.file(row, offset, data.len() as u64);
+        let save_to_disk = async || {
+            let (Some(file), data) = (spool_path(), data.clone()) else { return };
             if let Ok(Err(error)) = blocking(move || Ok(write(&file, &data))).await {
                 tracing::debug!(%error, "cannot spool data that waits for the target");
             }
         };
-        let (delivered, is_spooled) = tokio::select! {
+        let (delivery_result, is_spooled) = tokio::select! {
             biased;
-            delivered = &mut delivery => (delivered, false),
-            () = self.stalled() => (tokio::join!(delivery, spool()).0, true),
+            delivery_result = &mut delivery => (delivery_result, false),
+            () = self.stalled() => (tokio::join!(delivery, save_to_disk()).0, true),
         };
-        if delivered.is_ok() {
+        if delivery_result.is_ok() {
             *self.last_delivery.locked() = Instant::now();
             if (is_spooled || self.has_leftovers)
-                && let Some(file) = file()
+                && let Some(file) = spool_path()
             {
                 let _ = blocking(move || Ok(fs::remove_file(file))).await;
             }
         }
-        delivered
+        delivery_result
     }
 }
 

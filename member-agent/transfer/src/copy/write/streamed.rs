@@ -75,15 +75,18 @@ impl Writer {
             self.pass.read_source(part.row, || backend.download(&path, version(&part.row.tag), offset, length));
         let mut download =
             self.pass.flow.time(Step::Source, download).await.map_err(|error| self.pass.source_error(error))?;
-        let mut written = Vec::new();
-        for at in (offset..end).step_by(CHUNK as usize) {
-            let data =
-                self.pass.flow.time(Step::Source, self.next_chunk(&mut download, part.row, at, end - at)).await?;
-            let value = self.pass.flow.time(Step::Hash, async { part_value(at, &data) }).await;
-            let write = self.pass.target.put_part(&part.row.path, part.upload, part.number, at, data);
-            written.push(WrittenChunk { value, receipt: self.pass.flow.time(Step::Target, write).await? });
+        let mut written_chunks = Vec::new();
+        for chunk_offset in (offset..end).step_by(CHUNK as usize) {
+            let data = self
+                .pass
+                .flow
+                .time(Step::Source, self.next_chunk(&mut download, part.row, chunk_offset, end - chunk_offset))
+                .await?;
+            let value = self.pass.flow.time(Step::Hash, async { part_value(chunk_offset, &data) }).await;
+            let write = self.pass.target.put_part(&part.row.path, part.upload, part.number, chunk_offset, data);
+            written_chunks.push(WrittenChunk { value, receipt: self.pass.flow.time(Step::Target, write).await? });
         }
-        Ok(written)
+        Ok(written_chunks)
     }
 
     /// Returns the next chunk of `download`, which lies at the offset `at`. If the download has broken off, reads all

@@ -128,21 +128,23 @@ impl Writer {
     /// reports lost setuid and setgid bits, and names the change in the report.
     pub(super) fn handled(&self, file: DoneFile, work: Changes) -> Result<Done, TransferError> {
         let has_special_bits = matches!(file.entry, Entry::File(File { mode, .. }) if written_mode(mode) != mode);
-        let drops_them = self.pass.target.capabilities().has_directories() && !self.pass.job.options.keep_owners;
-        if has_special_bits && drops_them && self.pass.job.mode != Mode::Check {
+        let drops_special_bits =
+            self.pass.target.capabilities().has_directories() && !self.pass.job.options.keep_owners;
+        if has_special_bits && drops_special_bits && self.pass.job.mode != Mode::Check {
             self.pass.report(
                 &file.path,
                 FileReason::MetadataDropped,
                 "its setuid or setgid bit is kept only with --keep-owners",
             )?;
         }
-        let kinds =
+        let change_counts =
             [(work.added, FileReason::Added), (work.changed, FileReason::Changed), (work.renamed, FileReason::Renamed)];
-        if let Some((_, reason)) = kinds.into_iter().find(|(files, _)| *files > 0 && !file.entry.is_directory()) {
+        if let Some((_, reason)) = change_counts.into_iter().find(|(files, _)| *files > 0 && !file.entry.is_directory())
+        {
             self.pass.name_change(&file.path, reason, "")?;
         }
-        let reported = self.pass.listing.row_of(file.path.as_str())?;
-        let loss = reported.filter(|row| row.reason == FileReason::MetadataDropped).map(|row| row.message);
+        let report_row = self.pass.listing.row_of(file.path.as_str())?;
+        let loss = report_row.filter(|row| row.reason == FileReason::MetadataDropped).map(|row| row.message);
         // Lost attributes of an object are detected only when it is written, so an object that was merely compared
         // keeps its recorded loss. For a folder, every listing detects them anew.
         let keeps_loss = work.compared > 0 && self.pass.sources.iter().any(|mount| mount.backend.keeps_attributes());

@@ -29,7 +29,7 @@ pub(super) fn put(listing: &Listing, rows: &[(RelativePath, Ownership)]) -> Resu
 pub(super) fn get(listing: &Listing, path: &RelativePath) -> Result<Option<Ownership>, TransferError> {
     listing.with("read owners", |connection| {
         let mut select = connection.prepare_cached("SELECT uid, gid, mode, mtime, size FROM owners WHERE path = ?")?;
-        let found = select.query_row([path.as_str()], |row| {
+        let ownership = select.query_row([path.as_str()], |row| {
             Ok(Ownership {
                 uid: row.get("uid")?,
                 gid: row.get("gid")?,
@@ -38,6 +38,6 @@ pub(super) fn get(listing: &Listing, path: &RelativePath) -> Result<Option<Owner
                 size: row.get::<_, i64>("size")?.cast_unsigned(),
             })
         });
-        found.optional()
+        ownership.optional()
     })
 }

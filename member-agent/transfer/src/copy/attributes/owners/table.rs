@@ -43,14 +43,14 @@ fn scratch(pass: &Pass) -> Result<FsFile, TransferError> {
 /// Downloads a source's table of owners, and stores its rows in the listing's database.
 pub(super) async fn load(pass: &Arc<Pass>, mount: &OpenMount) -> Result<(), TransferError> {
     let path = owners_table();
-    let Some(found) = if_present(mount.backend.stat(&path).await)? else {
+    let Some(table_entry) = if_present(mount.backend.stat(&path).await)? else {
         let what = format!("{} has no owners, because no sync with --keep-owners has written it", mount.backend.name());
         return Err(TransferError::BadJob { what });
     };
-    let size = found.entry.totals().bytes;
+    let size = table_entry.entry.totals().bytes;
     let file = Arc::new(scratch(pass)?);
     for offset in (0..size).step_by(READ_STEP as usize) {
-        let data = mount.backend.read(&path, Some(&found.tag), offset, READ_STEP.min(size - offset)).await?;
+        let data = mount.backend.read(&path, Some(&table_entry.tag), offset, READ_STEP.min(size - offset)).await?;
         let file = file.clone();
         blocking(move || file.write_all_at(&data, offset).map_err(scratch_failed)).await?;
     }
@@ -85,21 +85,21 @@ fn decode(pass: &Pass, mount: &OpenMount, file: &FsFile) -> Result<(), TransferE
 /// Writes the compressed table of owners into a temporary file. Returns that file, and its size and digest. `top` is
 /// the ownership of the top directory.
 fn encode(pass: &Pass, top: Option<Ownership>, lookup: Lookup) -> Result<(FsFile, File), TransferError> {
-    let mut out = zstd::Encoder::new(scratch(pass)?, 0).map_err(scratch_failed)?;
-    out.include_checksum(true).map_err(scratch_failed)?;
-    let mut write = |path: &str, ownership: Ownership| {
-        out.write_all(format!("{}\n", serde_json::json!([path, ownership])).as_bytes()).map_err(scratch_failed)
+    let mut encoder = zstd::Encoder::new(scratch(pass)?, 0).map_err(scratch_failed)?;
+    encoder.include_checksum(true).map_err(scratch_failed)?;
+    let mut write_row = |path: &str, ownership: Ownership| {
+        encoder.write_all(format!("{}\n", serde_json::json!([path, ownership])).as_bytes()).map_err(scratch_failed)
     };
     if let Some(top) = top {
-        write("", top)?;
+        write_row("", top)?;
     }
     let mut rows = Rows::of(&pass.listing);
     while let Some(row) = rows.next()? {
         if let Some(ownership) = lookup(pass, &row)? {
-            write(row.path.as_str(), ownership)?;
+            write_row(row.path.as_str(), ownership)?;
         }
     }
-    let mut contents = out.finish().map_err(scratch_failed)?;
+    let mut contents = encoder.finish().map_err(scratch_failed)?;
     contents.rewind().map_err(scratch_failed)?;
     let mut hasher = blake3::Hasher::new();
     hasher.update_reader(&contents).map_err(scratch_failed)?;
@@ -109,12 +109,16 @@ fn encode(pass: &Pass, top: Option<Ownership>, lookup: Lookup) -> Result<(FsFile
 
 /// Uploads the table of owners to the target, and verifies it by reading it back. Does nothing if the target has an
 /// identical table already.
-pub(super) async fn store(pass: &Arc<Pass>, top: Option<Ownership>, lookup: Lookup) -> Result<(), TransferError> {
-    let (contents, file) = pass.blocking(move |pass| encode(pass, top, lookup)).await?;
+pub(super) async fn store(
+    pass: &Arc<Pass>,
+    top_ownership: Option<Ownership>,
+    lookup: Lookup,
+) -> Result<(), TransferError> {
+    let (contents, file) = pass.blocking(move |pass| encode(pass, top_ownership, lookup)).await?;
     let path = owners_table();
-    if let Some(found) = if_present(pass.target.stat(&path).await)?
-        && found.entry.totals().bytes == file.size
-        && pass.digest_at(&pass.target, &path, &found.tag, file.size).await? == file.digest
+    if let Some(existing_table) = if_present(pass.target.stat(&path).await)?
+        && existing_table.entry.totals().bytes == file.size
+        && pass.digest_at(&pass.target, &path, &existing_table.tag, file.size).await? == file.digest
     {
         return Ok(());
     }
@@ -128,6 +132,6 @@ pub(super) async fn store(pass: &Arc<Pass>, top: Option<Ownership>, lookup: Look
         })
     };
     let written = Uploader::new(pass.target.clone(), path.clone(), file, Attributes::default()).run(1, read).await?;
-    let stored = pass.digest_at(&pass.target, &path, &written.tag, file.size).await?;
-    if stored == file.digest { Ok(()) } else { Err(pass.mismatch(&path)) }
+    let stored_digest = pass.digest_at(&pass.target, &path, &written.tag, file.size).await?;
+    if stored_digest == file.digest { Ok(()) } else { Err(pass.mismatch(&path)) }
 }

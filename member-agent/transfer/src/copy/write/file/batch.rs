@@ -29,8 +29,8 @@ const RECORD_AFTER: Duration = Duration::from_millis(50);
 /// Divides files into groups that are each copied by one task: batches of small new local files, and single files.
 /// Batches are formed only if there are enough files to keep every stream busy.
 pub(super) async fn divide(writer: &Arc<Writer>, files: Vec<Listed>) -> Result<Vec<Vec<Listed>>, TransferError> {
-    let length = (files.len() / writer.open_files()).min(MOST_FILES);
-    if length < FEWEST_FILES || !writer.pass.flow.is_local() || writer.pass.job.mode == Mode::Check {
+    let batch_length = (files.len() / writer.open_files()).min(MOST_FILES);
+    if batch_length < FEWEST_FILES || !writer.pass.flow.is_local() || writer.pass.job.mode == Mode::Check {
         return Ok(files.into_iter().map(|row| vec![row]).collect());
     }
     let divide = move |writer: &Writer| {
@@ -43,7 +43,9 @@ pub(super) async fn divide(writer: &Arc<Writer>, files: Vec<Listed>) -> Result<V
             } else {
                 groups.push(vec![row]);
             }
-            groups.extend((batch.len() == length).then(|| std::mem::take(&mut batch)));
+            if batch.len() == batch_length {
+                groups.push(std::mem::take(&mut batch));
+            }
         }
         groups.push(batch);
         Ok(groups)
@@ -61,25 +63,25 @@ pub(super) async fn copy(writer: &Arc<Writer>, group: Vec<Listed>) -> Result<Vec
     let mut to_copy_alone = Vec::new();
     while rows.len() > 0 {
         let slot = writer.pass.flow.admit(Load::File, LARGEST_FILE).await?;
-        let on_thread = writer.clone();
+        let thread_writer = writer.clone();
         // The future takes `rows` and `to_copy_alone` to the other thread, and hands them back.
-        let series = Box::pin(async move {
+        let copy_series = Box::pin(async move {
             let began = Instant::now();
-            let mut copied = Vec::new();
+            let mut copied_files = Vec::new();
             for row in rows.by_ref() {
-                match copy_file(&on_thread, &row, &slot).await? {
-                    Some(done) => copied.push(done),
+                match copy_file(&thread_writer, &row, &slot).await? {
+                    Some(done) => copied_files.push(done),
                     None => to_copy_alone.push(row),
                 }
                 if began.elapsed() > RECORD_AFTER {
                     break;
                 }
             }
-            Ok((copied, rows, to_copy_alone))
+            Ok((copied_files, rows, to_copy_alone))
         });
-        let copied;
-        (copied, rows, to_copy_alone) = on_one_thread(series).await?;
-        record(writer, copied).await?;
+        let copied_files;
+        (copied_files, rows, to_copy_alone) = on_one_thread(copy_series).await?;
+        record(writer, copied_files).await?;
     }
     Ok(to_copy_alone)
 }
@@ -87,10 +89,10 @@ pub(super) async fn copy(writer: &Arc<Writer>, group: Vec<Listed>) -> Result<Vec
 /// Reads, writes and verifies one file of a batch, and returns its record. `None` means that it must be copied on its
 /// own.
 async fn copy_file(writer: &Writer, row: &Listed, slot: &Slot) -> Result<Option<DoneFile>, TransferError> {
-    let Entry::File(listed) = row.entry else { return Ok(None) };
-    let Ok(data) = slot.run(Step::Source, writer.pass.read(row, 0, listed.size)).await else { return Ok(None) };
-    let file = File { digest: Some(Digest::of(&data)), ..listed };
-    if listed.digest.is_some() && listed != file {
+    let Entry::File(listed_file) = row.entry else { return Ok(None) };
+    let Ok(data) = slot.run(Step::Source, writer.pass.read(row, 0, listed_file.size)).await else { return Ok(None) };
+    let file = File { digest: Some(Digest::of(&data)), ..listed_file };
+    if listed_file.digest.is_some() && listed_file != file {
         return Ok(None);
     }
     let write = async {
