@@ -136,7 +136,7 @@ impl Flow {
         // The memory holds at least one part, and at most one part for each stream.
         let memory = limits.memory.clamp(part_size, most_streams.unwrap_or(streams) as u64 * part_size);
         let memory_units = memory.div_ceil(MEMORY_UNIT) as u32;
-        let parts = (memory / part_size) as u32;
+        let parts_in_memory = (memory / part_size) as u32;
         // One concurrency window is for whole files, and one for parts.
         let mut windows = [FILES_PER_STREAM, 1]
             .map(|per_stream| Window::new(streams * per_stream, most_streams.map(|most| most * per_stream)));
@@ -147,7 +147,7 @@ impl Flow {
         accounts.of(Step::Source).is_local = source == End::Local;
         accounts.of(Step::Target).is_local = target == End::Local;
         Arc::new(Self {
-            state: Mutex::new(State { windows, ranges: Ranges::new(parts), accounts }),
+            state: Mutex::new(State { windows, ranges: Ranges::new(parts_in_memory), accounts }),
             gates: [(); 2].map(|()| Gate { next_start: Instant::now().into(), ended: Notify::new() }),
             large_files: Semaphore::new(streams * FILES_PER_STREAM),
             turn: Arc::default(),
@@ -157,7 +157,7 @@ impl Flow {
             adapts: most_streams.is_some(),
             ends: [source, target],
             // An adaptive copy to a local target allows twice as many, because written parts wait for a shared sync.
-            most_parts: streams.max(parts as usize)
+            most_parts: streams.max(parts_in_memory as usize)
                 * if most_streams.is_some() && target == End::Local { 2 } else { 1 },
         })
     }
@@ -231,9 +231,9 @@ impl Flow {
         while !self.state().windows[load as usize].has_room() {
             gate.ended.notified().await;
         }
-        let buffers =
+        let connection_bytes =
             if self.adapts && load == Load::File && self.ends.contains(&End::Store) { CONNECTION_MEMORY } else { 0 };
-        let memory = self.memory(bytes + buffers).await?;
+        let memory = self.memory(bytes + connection_bytes).await?;
         if self.adapts && bytes >= SPACED_FROM {
             // A timer takes at least a millisecond, so shorter waits are accumulated until they are worth a sleep.
             if *next_start > Instant::now() + Duration::from_millis(2) {

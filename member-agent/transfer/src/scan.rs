@@ -167,59 +167,32 @@ async fn run(
     }
     // Otherwise list all sources.
     let file = scratch.path().join("listed");
-    let listed = match scanner.lookups.observe(Step::Source, Listing::to_scan_up_to(&file, mounts, stops_after)).await?
-    {
-        ControlFlow::Continue(listed) => listed,
-        // The listing stopped at its limit. Report at least that many files, although it has fewer rows if the store
-        // listed some objects twice.
-        ControlFlow::Break(totals) => {
-            return Ok(Scanned::Listed(Totals { files: totals.files.max(stops_after.unwrap_or(0)), ..totals }));
-        }
-    };
+    let listing =
+        match scanner.lookups.observe(Step::Source, Listing::to_scan_up_to(&file, mounts, stops_after)).await? {
+            ControlFlow::Continue(listing) => listing,
+            // The listing stopped at its limit. Report at least that many files, although it has fewer rows if the
+            // store listed some objects twice.
+            ControlFlow::Break(totals) => {
+                return Ok(Scanned::Listed(Totals { files: totals.files.max(stops_after.unwrap_or(0)), ..totals }));
+            }
+        };
     // A sync is about to read every object, so a request for the metadata of each would be wasted.
     if stops_after.is_some() && mounts.iter().any(needs_lookups) {
-        let listed = listed.clone();
-        if let Some(totals) = blocking(move || totals_if_metadata_is_missing(&listed)).await? {
+        let listing = listing.clone();
+        if let Some(totals) = blocking(move || totals_if_metadata_is_missing(&listing)).await? {
             return Ok(Scanned::Listed(totals));
         }
     }
     // Fetch the missing metadata, and add any files that the tables' commits may name but the listing has missed.
-    let tables = Tables::present_in(&listed)?;
-    let described = scanner.describe_all(listed, false).await?;
-    Box::pin(scanner.complete_tables(scratch.path(), tables, &described)).await?;
+    let tables = Tables::present_in(&listing)?;
+    let is_partial = false;
+    let described_listing = scanner.describe_all(listing, is_partial).await?;
+    Box::pin(scanner.complete_tables(scratch.path(), tables, &described_listing)).await?;
     let previous = scanner.previous;
     blocking(move || {
-        // Build the manifest, and note whether any file has a digest that differs from the previous scan.
-        let mut known = previous.as_ref().map(Rows::of);
-        let mut has_digests = false;
-        let mut has_rewrites = false;
-        let built = described.build(&blocks, |row| {
-            if row.entry.digest().is_some() {
-                has_digests = true;
-                let before = known.as_mut().and_then(|known| known.seek(&row.path).ok()?);
-                has_rewrites |= before.is_none_or(|before| before.entry.digest() != row.entry.digest());
-            }
-            Ok(row.entry)
-        })?;
-        // A listing has no digests, so a second manifest without them is built to compare listings with.
-        let listed_root = has_digests.then(|| described.build(&blocks, |row| Ok(row.entry.without_digest())));
-        let manifests = Manifests { root: built.root, listed: listed_root.transpose()?.unwrap_or(built).root };
-        // If only the known digests differ, the sources still hold the current version, and no new one is made.
-        let current = history.current.filter(|current| has_same_files(*current, built.root, &blocks));
-        // For a new version, carry over the digests of unchanged files. If they already describe this very listing,
-        // they are reused as they are.
-        let carry = |known: Digests| {
-            let last = previous.as_ref().and_then(|kept| kept.kept_as(&known.root.to_string()));
-            if last == Some(manifests) {
-                return Ok(known);
-            }
-            let carrier = Carrier { known, listing: &described, blocks: &blocks };
-            carrier.after_full_scan(previous.as_ref(), history.copied.as_ref())
-        };
-        let carried = history.digests_of_sources(previous.as_ref()).filter(|_| current.is_none()).map(carry);
-        let scan = finish(&described, &history, (manifests, built.totals), current, carried.transpose()?, &blocks)?;
+        let scan = scan_of_full_listing(&described_listing, previous.as_ref(), &history, &blocks)?;
         drop(scratch);
-        Ok(Scanned::Complete(Scan { has_rewrites, ..scan }))
+        Ok(Scanned::Complete(scan))
     })
     .await
 }
@@ -261,11 +234,50 @@ fn finish(
     Ok(Scan { root: current.unwrap_or(root), totals, digested, listed_root, carried, has_rewrites: false, skipped })
 }
 
-/// Completes a scan from a kept listing that has been brought up to date. `before` are the manifests that the listing
-/// was kept with.
+/// Completes a scan from a full listing whose entries have all their metadata. `previous` is the last scan's listing.
+fn scan_of_full_listing(
+    listing: &Listing,
+    previous: Option<&Listing>,
+    history: &ScanHistory,
+    blocks: &BlockStore,
+) -> Result<Scan, TransferError> {
+    // Build the manifest, and note whether any file has a digest that differs from the previous scan.
+    let mut previous_rows = previous.map(Rows::of);
+    let mut has_digests = false;
+    let mut has_rewrites = false;
+    let built = listing.build(blocks, |row| {
+        if row.entry.digest().is_some() {
+            has_digests = true;
+            let previous_row = previous_rows.as_mut().and_then(|rows| rows.seek(&row.path).ok()?);
+            has_rewrites |= previous_row.is_none_or(|previous_row| previous_row.entry.digest() != row.entry.digest());
+        }
+        Ok(row.entry)
+    })?;
+    // A listing has no digests, so a second manifest without them is built to compare listings with.
+    let listed_root = has_digests.then(|| listing.build(blocks, |row| Ok(row.entry.without_digest())));
+    let manifests = Manifests { root: built.root, listed: listed_root.transpose()?.unwrap_or(built).root };
+    // If only the known digests differ, the sources still hold the current version, and no new one is made.
+    let current_root = history.current.filter(|current_root| has_same_files(*current_root, built.root, blocks));
+    // For a new version, carry over the digests of unchanged files. If they already describe this very listing,
+    // they are reused as they are.
+    let carry_digests = |known_digests: Digests| {
+        let last_manifests = previous.and_then(|kept| kept.kept_as(&known_digests.root.to_string()));
+        if last_manifests == Some(manifests) {
+            return Ok(known_digests);
+        }
+        let carrier = Carrier { known: known_digests, listing, blocks };
+        carrier.after_full_scan(previous, history.copied.as_ref())
+    };
+    let carried_digests = history.digests_of_sources(previous).filter(|_| current_root.is_none()).map(carry_digests);
+    let scan = finish(listing, history, (manifests, built.totals), current_root, carried_digests.transpose()?, blocks)?;
+    Ok(Scan { has_rewrites, ..scan })
+}
+
+/// Completes a scan from a kept listing that has been brought up to date. `old_manifests` are the manifests that the
+/// listing was kept with.
 fn patched(
     listing: &Listing,
-    before: Manifests,
+    old_manifests: Manifests,
     history: &ScanHistory,
     blocks: &BlockStore,
 ) -> Result<Scan, TransferError> {
@@ -280,23 +292,26 @@ fn patched(
         let built = edits.as_ref().and_then(|edits| blocks.patch(base, &Vec::from_iter(edits.iter().map(viewed))));
         built.map_or_else(|| listing.build(blocks, |row| Ok(view(&row.entry))), Ok)
     };
-    let built = build(before.root, Entry::clone)?;
-    let listed = build(before.listed, Entry::without_digest)?.root;
+    let built = build(old_manifests.root, Entry::clone)?;
+    let listed_root = build(old_manifests.listed, Entry::without_digest)?.root;
     // Check whether the sources still hold the current version. The cheap tests come first: a manifest with digests
     // shares no block with one without, so comparing them reads both in full.
-    let current = history.current.filter(|current| {
-        let is_there = |(path, entry): &Edit| {
-            let found = lookup(*current, path, &blocks.getter()).ok().flatten();
-            found.map(|item| item.entry().without_digest()) == entry.as_ref().map(Entry::without_digest)
+    let current_root = history.current.filter(|current_root| {
+        let is_in_current = |(path, entry): &Edit| {
+            let item_in_current = lookup(*current_root, path, &blocks.getter()).ok().flatten();
+            item_in_current.map(|item| item.entry().without_digest()) == entry.as_ref().map(Entry::without_digest)
         };
-        (built.root == before.root && listing.kept_as(&current.to_string()).is_some())
-            || (edits.iter().flatten().take(PAGE).all(is_there) && has_same_files(*current, built.root, blocks))
+        (built.root == old_manifests.root && listing.kept_as(&current_root.to_string()).is_some())
+            || (edits.iter().flatten().take(PAGE).all(is_in_current)
+                && has_same_files(*current_root, built.root, blocks))
     });
-    let manifests = Manifests { root: built.root, listed };
+    let manifests = Manifests { root: built.root, listed: listed_root };
     // For a new version, carry over the digests of unchanged files.
-    let known = history.digests_of_sources(Some(listing)).filter(|_| current.is_none());
-    let carried = known.map(|known| Carrier { known, listing, blocks }.after_partial_scan(manifests, built.totals));
-    finish(listing, history, (manifests, built.totals), current, carried.transpose()?, blocks)
+    let known_digests = history.digests_of_sources(Some(listing)).filter(|_| current_root.is_none());
+    let carried_digests = known_digests.map(|known_digests| {
+        Carrier { known: known_digests, listing, blocks }.after_partial_scan(manifests, built.totals)
+    });
+    finish(listing, history, (manifests, built.totals), current_root, carried_digests.transpose()?, blocks)
 }
 
 impl Scanner<'_> {
@@ -308,35 +323,39 @@ impl Scanner<'_> {
         history: &ScanHistory,
         blocks: &BlockStore,
     ) -> Result<Option<Scan>, TransferError> {
-        let (Some(kept), Some((root, prefixes))) = (self.previous.clone(), &history.changes) else { return Ok(None) };
-        let Some(before) = kept.kept_as(&root.to_string()) else { return Ok(None) };
-        let Some((prefixes, fresh)) = Box::pin(self.list_changes(scratch, &kept, prefixes)).await? else {
+        let (Some(kept_listing), Some((root, prefixes))) = (self.previous.clone(), &history.changes) else {
             return Ok(None);
         };
-        let tables = Tables::present_in(&fresh)?;
-        let fresh = self.describe_all(fresh, true).await?;
-        Box::pin(self.complete_tables(scratch, tables, &fresh)).await?;
+        let Some(old_manifests) = kept_listing.kept_as(&root.to_string()) else { return Ok(None) };
+        let Some((prefixes, fresh_listing)) = Box::pin(self.list_changes(scratch, &kept_listing, prefixes)).await?
+        else {
+            return Ok(None);
+        };
+        let tables = Tables::present_in(&fresh_listing)?;
+        let is_partial = true;
+        let fresh_listing = self.describe_all(fresh_listing, is_partial).await?;
+        Box::pin(self.complete_tables(scratch, tables, &fresh_listing)).await?;
         let mounts = self.mounts.to_vec();
         let history = history.clone();
         let blocks = blocks.clone();
         blocking(move || {
             // Find out whether any file has a digest that differs from the kept listing.
-            let mut rows = Rows::of(&fresh);
+            let mut rows = Rows::of(&fresh_listing);
             let mut has_rewrites = false;
             while let Some(row) = rows.next()? {
                 let digest = row.entry.digest();
-                has_rewrites |=
-                    digest.is_some() && kept.get(&row.path)?.is_none_or(|known| known.entry.digest() != digest);
+                has_rewrites |= digest.is_some()
+                    && kept_listing.get(&row.path)?.is_none_or(|kept_row| kept_row.entry.digest() != digest);
             }
             // The listing gets a scratch directory of its own, because the scan's directory is removed if the scan is
             // stopped.
             let scratch = blocks.scratch()?;
-            let listing = kept.take(&scratch.path().join("patched"))?;
-            if !listing.replace_prefixes(&prefixes, &fresh, &mounts)? {
+            let listing = kept_listing.take(&scratch.path().join("patched"))?;
+            if !listing.replace_prefixes(&prefixes, &fresh_listing, &mounts)? {
                 // Put the listing back without names: the full scan can reuse its rows, but no scan will patch it.
-                return listing.keep(kept.file(), &[], before).map(|()| None);
+                return listing.keep(kept_listing.file(), &[], old_manifests).map(|()| None);
             }
-            Ok(Some(Scan { has_rewrites, ..patched(&listing, before, &history, &blocks)? }))
+            Ok(Some(Scan { has_rewrites, ..patched(&listing, old_manifests, &history, &blocks)? }))
         })
         .await
     }
@@ -348,25 +367,28 @@ impl Scanner<'_> {
     async fn list_changes(
         &self,
         scratch: &Path,
-        kept: &Listing,
-        reported: &[String],
+        kept_listing: &Listing,
+        reported_prefixes: &[String],
     ) -> Result<Option<(Vec<String>, Listing)>, TransferError> {
-        let list = async |name: &str, prefixes: Vec<String>| match kept
+        let list = async |name: &str, prefixes: Vec<String>| match kept_listing
             .list_prefixes(&scratch.join(name), self.mounts, &prefixes)
             .await
         {
             Err(error) if error.is_transient() => Err(error),
             // Any other error falls back to a full listing, because a policy may allow listing only the source's own
             // prefix.
-            listed => Ok(listed.ok().flatten().map(|fresh| (prefixes, fresh))),
+            listed => Ok(listed.ok().flatten().map(|fresh_listing| (prefixes, fresh_listing))),
         };
-        let Some((prefixes, fresh)) = list("changed", disjoint(reported, self.mounts)).await? else { return Ok(None) };
-        let tables = Tables::present_in(&fresh)?.outermost_versioned();
+        let Some((prefixes, fresh_listing)) = list("changed", disjoint(reported_prefixes, self.mounts)).await? else {
+            return Ok(None);
+        };
+        let tables = Tables::present_in(&fresh_listing)?.outermost_versioned();
         if tables.is_empty() {
-            return Ok(Some((prefixes, fresh)));
+            return Ok(Some((prefixes, fresh_listing)));
         }
-        let whole = tables.iter().map(|table| if table.is_root() { String::new() } else { format!("{table}{EXACT}") });
-        list("tables", disjoint(&prefixes.into_iter().chain(whole).collect::<Vec<_>>(), self.mounts)).await
+        let table_prefixes =
+            tables.iter().map(|table| if table.is_root() { String::new() } else { format!("{table}{EXACT}") });
+        list("tables", disjoint(&prefixes.into_iter().chain(table_prefixes).collect::<Vec<_>>(), self.mounts)).await
     }
 
     /// Returns a new listing in which the entries of `listed` have their full metadata, and revisions as their tags.
@@ -379,50 +401,51 @@ impl Scanner<'_> {
             self.mounts.iter().map(|mount| (mount.backend.source_detail(), needs_lookups(mount))).collect();
         let details: Arc<[_]> = details.into();
         let described = Listing::create(&listed.file().with_extension("described"))?;
-        let mut after = None;
+        let mut next_cursor = None;
         loop {
             let listing = listed.clone();
             let previous = self.previous.clone();
             let details = details.clone();
-            let written = described.clone();
-            let cursor = after.take();
-            let copied = self.copied.clone();
+            let output = described.clone();
+            let cursor = next_cursor.take();
+            let sync_records = self.copied.clone();
             // Write the rows of the next page that need no request, and collect the others.
             let page = blocking(move || {
                 let page = listing.page(cursor.as_ref())?;
-                let mut done = Vec::new();
-                let mut to_look_up = Vec::new();
-                let Some(last) = page.last().map(|row| row.path.clone()) else { return Ok(None) };
-                let mut known = previous.as_ref().map(|previous| Rows::after(previous, cursor));
+                let mut complete_rows = Vec::new();
+                let mut incomplete_rows = Vec::new();
+                let Some(last_path) = page.last().map(|row| row.path.clone()) else { return Ok(None) };
+                let mut previous_rows = previous.as_ref().map(|previous| Rows::after(previous, cursor));
                 for mut row in page {
                     // An unreadable previous listing is ignored, which only costs more requests.
-                    let known = match (&previous, &copied) {
+                    let previous_row = match (&previous, &sync_records) {
                         (Some(previous), _) if is_partial => previous.get(&row.path).ok().flatten(),
-                        (None, Some(copied)) if !row.entry.is_directory() => copied.before_change(&row)?,
-                        _ => known.as_mut().and_then(|known| known.seek(&row.path).ok()?),
+                        (None, Some(sync_records)) if !row.entry.is_directory() => sync_records.before_change(&row)?,
+                        _ => previous_rows.as_mut().and_then(|rows| rows.seek(&row.path).ok()?),
                     };
                     let (detail, needs_lookup) = details[row.mount];
-                    let is_new = known.as_ref().is_none_or(|known| known.tag != row.revision(detail));
+                    let is_new =
+                        previous_row.as_ref().is_none_or(|previous_row| previous_row.tag != row.revision(detail));
                     // A sync's record of a new or changed object can supply its metadata without a request.
-                    if let Some(copied) = &copied
+                    if let Some(sync_records) = &sync_records
                         && needs_lookup
                         && is_new
                         && !is_described(&row)
                     {
-                        copied.describe(&mut row)?;
+                        sync_records.describe(&mut row)?;
                     }
-                    match without_request(detail, needs_lookup, row, known) {
-                        Ok(row) => done.push(row),
-                        Err(pair) => to_look_up.push(pair),
+                    match without_request(detail, needs_lookup, row, previous_row) {
+                        Ok(row) => complete_rows.push(row),
+                        Err(pair) => incomplete_rows.push(pair),
                     }
                 }
-                written.put(&done).map(|()| Some((last, to_look_up)))
+                output.put(&complete_rows).map(|()| Some((last_path, incomplete_rows)))
             });
-            let Some((last, to_look_up)) = page.await? else { break };
-            after = Some(last);
+            let Some((last_path, incomplete_rows)) = page.await? else { break };
+            next_cursor = Some(last_path);
             // Request the metadata of the remaining rows concurrently.
-            if !to_look_up.is_empty() {
-                let lookups: Vec<_> = to_look_up.into_iter().map(|pair| self.describe(&listed, *pair)).collect();
+            if !incomplete_rows.is_empty() {
+                let lookups: Vec<_> = incomplete_rows.into_iter().map(|pair| self.describe(&listed, *pair)).collect();
                 let rows: Vec<_> = stream::iter(lookups).buffer_unordered(PAGE).try_collect().await?;
                 let described = described.clone();
                 blocking(move || described.put(&rows.into_iter().flatten().collect::<Vec<_>>())).await?;
@@ -451,9 +474,9 @@ impl Scanner<'_> {
 
     /// Fetches the metadata that a row lacks, and its digest where that is needed to detect a change.
     ///
-    /// `known` is the row from the last scan. If the size, time and tag are the same, its digest is kept. If only the
-    /// tag differs, the file is read for a new digest.
-    async fn look_up(&self, row: &mut Listed, known: Option<Listed>) -> Result<(), TransferError> {
+    /// `previous_row` is the row from the last scan. If the size, time and tag are the same, its digest is kept. If
+    /// only the tag differs, the file is read for a new digest.
+    async fn look_up(&self, row: &mut Listed, previous_row: Option<Listed>) -> Result<(), TransferError> {
         let mount = &self.mounts[row.mount];
         let backend = &*mount.backend;
         let path = mount.below(&row.path);
@@ -470,12 +493,13 @@ impl Scanner<'_> {
                 row.entry = Entry::Directory { mode: mode.unwrap_or(DIRECTORY_MODE) };
             }
         }
-        if let (Entry::File(file), Some(Listed { entry: Entry::File(before), tag, .. })) = (&mut row.entry, known)
-            && (file.size, file.mtime_ns) == (before.size, before.mtime_ns)
+        if let (Entry::File(file), Some(Listed { entry: Entry::File(previous_file), tag, .. })) =
+            (&mut row.entry, previous_row)
+            && (file.size, file.mtime_ns) == (previous_file.size, previous_file.mtime_ns)
         {
             if tag_in(&tag) == row.tag.0 {
-                file.digest = before.digest;
-            } else if file.mode == before.mode || before.digest.is_some() {
+                file.digest = previous_file.digest;
+            } else if file.mode == previous_file.mode || previous_file.digest.is_some() {
                 // A file with a new mode and no earlier digest is not read. The mode explains its new change time, so
                 // `chmod -R` does not cause the dataset to be read.
                 let _reading = self.reads.acquire().await;

@@ -64,36 +64,36 @@ impl Accounts {
     }
 
     /// Returns what limits the copy: a store that throttles, else busy processors, else the resource on which transfers
-    /// have spent most time. `load` is the share of its processors that the agent uses.
-    pub(super) fn bottleneck(&self, load: f64) -> Option<Bottleneck> {
+    /// have spent most time. `processor_load` is the share of its processors that the agent uses.
+    pub(super) fn bottleneck(&self, processor_load: f64) -> Option<Bottleneck> {
         let [source, target, hash, record] = self.steps;
         let ends = [(source, Bottleneck::Source), (target, Bottleneck::Target)];
         // A store counts as throttling if it has throttled or failed more than one request for each 200 transfers.
         if let Some((_, store)) = ends.iter().find(|(end, _)| end.throttled > self.transfers / 200.0) {
             return Some(*store);
         }
-        if load > BUSY {
+        if processor_load > BUSY {
             return Some(Bottleneck::Processor);
         }
         // Blame the time at each end on its disk if it is local, on the store if it is nearby and the transfers are
         // small, and otherwise on the network.
-        let are_small = self.bytes < self.transfers * LARGE as f64;
-        let [at_source, at_target] = ends.map(|(end, store)| match end.quickest_answer {
+        let are_transfers_small = self.bytes < self.transfers * LARGE as f64;
+        let [source_resource, target_resource] = ends.map(|(end, store)| match end.quickest_answer {
             _ if end.is_local => Bottleneck::Disk,
-            Some(answer) if answer < NEAR && are_small => store,
+            Some(answer) if answer < NEAR && are_transfers_small => store,
             _ => Bottleneck::Line,
         });
         let times = [
-            (at_source, source.time.saturating_sub(self.limited)),
-            (at_target, target.time),
+            (source_resource, source.time.saturating_sub(self.limited)),
+            (target_resource, target.time),
             (Bottleneck::Line, self.limited),
             (Bottleneck::Processor, hash.time),
             (Bottleneck::Disk, record.time),
         ];
-        let total = |name: &Bottleneck| {
-            times.iter().filter(|(other, _)| other == name).map(|(_, time)| *time).sum::<Duration>()
+        let total_time = |resource: &Bottleneck| {
+            times.iter().filter(|(other, _)| other == resource).map(|(_, time)| *time).sum::<Duration>()
         };
-        times.iter().filter(|(_, time)| !time.is_zero()).map(|(name, _)| *name).max_by_key(total)
+        times.iter().filter(|(_, time)| !time.is_zero()).map(|(resource, _)| *resource).max_by_key(total_time)
     }
 }
 

@@ -173,17 +173,17 @@ impl Window {
     fn adjust(&mut self) {
         let Round { number, most_in_flight, succeeded, refused, is_throttled, time } = self.round;
         let samples = succeeded + refused;
-        let Some(largest) = self.largest else { return };
+        let Some(max_limit) = self.largest else { return };
         if samples < SAMPLES.max(most_in_flight / 2) {
             return;
         }
         self.round = Round { number: number + 1, ..Round::default() };
-        let used = most_in_flight as f64;
+        let peak_in_flight = most_in_flight as f64;
         let refused_share = refused as f64 / samples as f64;
         if refused_share > TOLERATED {
-            let smallest = if is_throttled { SMALLEST } else { self.initial.min(self.limit) };
+            let min_limit = if is_throttled { SMALLEST } else { self.initial.min(self.limit) };
             // Shrink by the refused share, but by at least a fifth and at most a half.
-            self.ceiling = (used * (1.0 - refused_share).clamp(0.5, 0.8)).max(smallest);
+            self.ceiling = (peak_in_flight * (1.0 - refused_share).clamp(0.5, 0.8)).max(min_limit);
             self.limit = self.ceiling;
             self.recovery = 0.0;
             self.is_ramping = false;
@@ -192,18 +192,18 @@ impl Window {
         self.recovery += RECOVERY;
         self.ceiling *= 1.0 + self.recovery;
 
-        let mean = time.div_f64(succeeded as f64).max(Duration::from_micros(1));
+        let mean_time = time.div_f64(succeeded as f64).max(Duration::from_micros(1));
         // Larger files or a longer route look like a queue that never drains, and shrink the window to its initial
         // value. The unloaded time is therefore measured anew there.
-        self.unloaded = if self.limit <= self.initial { mean } else { self.unloaded.min(mean) };
-        let slowdown = mean.div_duration_f64(self.unloaded);
-        self.is_ramping &= slowdown < QUEUED && mean < SLOW;
+        self.unloaded = if self.limit <= self.initial { mean_time } else { self.unloaded.min(mean_time) };
+        let slowdown = mean_time.div_duration_f64(self.unloaded);
+        self.is_ramping &= slowdown < QUEUED && mean_time < SLOW;
         // Grow quickly until transfers queue. After that, aim at `headroom` times what the network carries.
-        let aim = used * if self.is_ramping { self.ramp } else { self.headroom / slowdown };
+        let wanted_limit = peak_in_flight * if self.is_ramping { self.ramp } else { self.headroom / slowdown };
         // Do not shrink the window merely because it was not used up.
-        let aim = if slowdown < self.headroom { aim.max(self.limit) } else { aim };
-        self.limit = aim.clamp(self.initial, largest).min(self.ceiling);
-        self.spacing = Some(mean.div_f64(used.max(self.initial) * RAMP));
+        let wanted_limit = if slowdown < self.headroom { wanted_limit.max(self.limit) } else { wanted_limit };
+        self.limit = wanted_limit.clamp(self.initial, max_limit).min(self.ceiling);
+        self.spacing = Some(mean_time.div_f64(peak_in_flight.max(self.initial) * RAMP));
     }
 }
 

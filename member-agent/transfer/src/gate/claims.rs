@@ -178,22 +178,22 @@ impl Records {
     /// Returns up to `MAX_NESTED` paths that have a claim and lie above or below this copy's path. If the Storage
     /// refuses the listing, returns those found so far.
     async fn nested_paths(&self) -> Result<Vec<String>, TransferError> {
-        let own = &self.token.claim.path;
-        let top = own.split('/').next().unwrap_or_default();
-        let uri = format!("{}/{DIRECTORY}/{CLAIMS}/{top}", self.storage.uri.trim_end_matches('/'));
+        let own_path = &self.token.claim.path;
+        let top_directory = own_path.split('/').next().unwrap_or_default();
+        let uri = format!("{}/{DIRECTORY}/{CLAIMS}/{top_directory}", self.storage.uri.trim_end_matches('/'));
         let location = Location { uri: uri.trim_end_matches('/').to_owned(), ..self.storage.clone() };
         let mut paths = Vec::new();
-        let listed = for_each_file(&location, |found| {
+        let listing = for_each_file(&location, |found| {
             if matches!(found.entry, Entry::File(_)) && found.path.name() == Some(FILE) {
-                let below = found.path.parent().map(|parent| parent.to_string()).unwrap_or_default();
-                let path = format!("{top}/{below}").trim_matches('/').to_owned();
-                if path != *own && are_nested(&path, own) {
+                let path_below_top = found.path.parent().map(|parent| parent.to_string()).unwrap_or_default();
+                let path = format!("{top_directory}/{path_below_top}").trim_matches('/').to_owned();
+                if path != *own_path && are_nested(&path, own_path) {
                     paths.push(path);
                 }
             }
             paths.len() < MAX_NESTED
         });
-        match listed.await {
+        match listing.await {
             Err(error) if !is_unavailable(&error) => Err(error),
             _ => Ok(paths),
         }
@@ -202,26 +202,26 @@ impl Records {
     /// Collects the claims of ownership that may conflict with this work, from the Storage and from the journal. Claims
     /// above and below its path are included unless the work already owns the copy.
     async fn gather(&self, target: &Location) -> Result<Seen, TransferError> {
-        let stored = self.read(&self.token.claim.path).await?;
-        let mut claims = Vec::from_iter(stored.claim().cloned());
+        let stored_claim = self.read(&self.token.claim.path).await?;
+        let mut claims = Vec::from_iter(stored_claim.claim().cloned());
         // Ignore the journal's record of another owner's claim if that claim was kept in this Storage. The Storage
         // shows whether it still exists.
-        let directory = if matches!(stored, Stored::Unavailable) { None } else { self.directory() };
-        let mut remembered = Vec::new();
-        let mut others = Vec::new();
-        for (kept_in, claim) in self.journal.claims_around(&journal_key(target))? {
+        let storage_directory = if matches!(stored_claim, Stored::Unavailable) { None } else { self.directory() };
+        let mut own_journal_claims = Vec::new();
+        let mut foreign_journal_claims = Vec::new();
+        for (claim_directory, claim) in self.journal.claims_around(&journal_key(target))? {
             if self.token.is_own(&claim) {
-                remembered.push(claim);
-            } else if Some(&kept_in) != directory.as_ref() {
-                others.push(claim);
+                own_journal_claims.push(claim);
+            } else if Some(&claim_directory) != storage_directory.as_ref() {
+                foreign_journal_claims.push(claim);
             }
         }
         // Whether this work has claimed the copy before.
-        let is_established = match &stored {
-            Stored::Unavailable => !remembered.is_empty(),
+        let is_established = match &stored_claim {
+            Stored::Unavailable => !own_journal_claims.is_empty(),
             _ => claims.iter().any(|claim| self.token.is_own(claim)),
         };
-        claims.extend(remembered);
+        claims.extend(own_journal_claims);
         if !is_established {
             for path in self.nested_paths().await? {
                 if let Stored::Present(Some(claim), _) = self.read(&path).await? {
@@ -229,11 +229,11 @@ impl Records {
                 }
             }
             // The claims of other owners do not count if somebody has emptied the target by hand.
-            if self.first_conflict(&others).is_some() && has_files(target).await? {
-                claims.extend(others);
+            if self.first_conflict(&foreign_journal_claims).is_some() && has_files(target).await? {
+                claims.extend(foreign_journal_claims);
             }
         }
-        Ok(Seen { stored, claims })
+        Ok(Seen { stored: stored_claim, claims })
     }
 
     /// Fails if the copy belongs to other work. Otherwise returns the stored claim. Nothing is written.
@@ -252,24 +252,25 @@ impl Records {
     /// written without any check.
     pub(super) async fn acquire(&self, target: &Location, intent: Intent) -> Result<(), TransferError> {
         if intent == Intent::Create {
-            return self.write(target, &Seen { stored: Stored::Unavailable, claims: Vec::new() }, true).await;
+            let changes_files = true;
+            return self.write(target, &Seen { stored: Stored::Unavailable, claims: Vec::new() }, changes_files).await;
         }
         let _lock = self.journal.lock(&format!("claim {}", journal_key(target))).lock_owned().await;
-        let mut attempts = 1..ATTEMPTS;
+        let mut retries = 1..ATTEMPTS;
         loop {
-            let seen = self.gather(target).await?;
-            if let Some((conflict, found)) = self.first_conflict(&seen.claims) {
-                return Err(self.refusal(target, conflict, found));
+            let seen_claims = self.gather(target).await?;
+            if let Some((conflict, conflicting_claim)) = self.first_conflict(&seen_claims.claims) {
+                return Err(self.refusal(target, conflict, conflicting_claim));
             }
-            if intent != Intent::Remove && self.is_unmounted(target, &seen).await? {
+            if intent != Intent::Remove && self.is_unmounted(target, &seen_claims).await? {
                 return Err(self.storage.bad(UNMOUNTED));
             }
             if intent == Intent::Plan || !self.token.writes() {
                 return Ok(());
             }
-            match self.write(target, &seen, intent == Intent::Change).await {
-                Err(TransferError::Changed { .. }) if attempts.next().is_some() => {}
-                written => return written,
+            match self.write(target, &seen_claims, intent == Intent::Change).await {
+                Err(TransferError::Changed { .. }) if retries.next().is_some() => {}
+                result => return result,
             }
         }
     }
@@ -291,20 +292,21 @@ impl Records {
     /// also stores the token's claim.
     pub(super) async fn compare(&self, target: &Location) -> Result<Comparison, TransferError> {
         let _lock = self.journal.lock(&format!("claim {}", journal_key(target))).lock_owned().await;
-        let seen = self.gather(target).await?;
-        if let Some((conflict, found)) = self.first_conflict(&seen.claims) {
-            let message = self.token.describe(conflict, found, &target.redacted());
-            return Ok(Comparison::Conflicts { message, has_known_files: self.token.has_known_files(found) });
+        let seen_claims = self.gather(target).await?;
+        if let Some((conflict, claim)) = self.first_conflict(&seen_claims.claims) {
+            let message = self.token.describe(conflict, claim, &target.redacted());
+            return Ok(Comparison::Conflicts { message, has_known_files: self.token.has_known_files(claim) });
         }
-        if !matches!(seen.stored, Stored::Present(..)) && !has_files(target).await? {
+        if !matches!(seen_claims.stored, Stored::Present(..)) && !has_files(target).await? {
             return Ok(Comparison::Missing);
         }
         if self.token.writes() {
-            self.write(target, &seen, false).await?;
+            let changes_files = false;
+            self.write(target, &seen_claims, changes_files).await?;
         }
-        let is_behind = |found: &Claim| self.token.is_own(found) && found.changed_at < self.token.claim.changed_at;
-        Ok(match &seen.stored {
-            Stored::Present(Some(found), _) if is_behind(found) => Comparison::Behind,
+        let is_behind = |claim: &Claim| self.token.is_own(claim) && claim.changed_at < self.token.claim.changed_at;
+        Ok(match &seen_claims.stored {
+            Stored::Present(Some(claim), _) if is_behind(claim) => Comparison::Behind,
             _ => Comparison::Agrees,
         })
     }
@@ -316,16 +318,17 @@ impl Records {
     /// `seen`.
     async fn write(&self, target: &Location, seen: &Seen, changes_files: bool) -> Result<(), TransferError> {
         // Build the claim. Unless files change now, it keeps the latest change that any earlier claim records.
-        let own_claims = seen.claims.iter().filter(|found| self.token.is_own(found));
+        let own_claims = seen.claims.iter().filter(|seen_claim| self.token.is_own(seen_claim));
         let claim = &self.token.claim;
-        let last_change = own_claims.map(|found| found.changed_at).fold(claim.changed_at, u64::max);
-        let shared_with = seen.stored.claim().map(|found| self.token.other_sources(found)).unwrap_or_default();
+        let last_change = own_claims.map(|seen_claim| seen_claim.changed_at).fold(claim.changed_at, u64::max);
+        let shared_with =
+            seen.stored.claim().map(|seen_claim| self.token.other_sources(seen_claim)).unwrap_or_default();
         let claim =
             Claim { changed_at: if changes_files { claim.counter } else { last_change }, shared_with, ..claim.clone() };
         let changed_time = if changes_files {
             Some(jiff::Timestamp::now().as_millisecond())
         } else {
-            seen.claims.iter().filter_map(|found| found.changed_time).max()
+            seen.claims.iter().filter_map(|seen_claim| seen_claim.changed_time).max()
         };
         let claim = Claim { changed_time: changed_time.filter(|_| claim.is_plain()), ..claim };
         let json =
@@ -336,22 +339,24 @@ impl Records {
         let is_stored = self.put(&claim.path, &seen.stored, data.clone()).await?;
         if self.token.take_over {
             // The owners of nested claims read only the claim at their own path, so each of those paths is written too.
-            let nested = seen.claims.iter().filter(|found| found.path != claim.path && !self.token.is_own(found));
-            for found in nested.filter(|found| are_nested(&found.path, &claim.path) && !self.token.may_nest_with(found))
+            let foreign_claims =
+                seen.claims.iter().filter(|seen_claim| seen_claim.path != claim.path && !self.token.is_own(seen_claim));
+            for seen_claim in foreign_claims
+                .filter(|seen_claim| are_nested(&seen_claim.path, &claim.path) && !self.token.may_nest_with(seen_claim))
             {
-                self.put(&found.path, &Stored::Unavailable, data.clone()).await?;
+                self.put(&seen_claim.path, &Stored::Unavailable, data.clone()).await?;
             }
         }
 
         // Remove the lists of files of the sources that the claim no longer names.
-        for source in seen.stored.claim().map(|found| Vec::from_iter(found.sources())).unwrap_or_default() {
-            if !claim.sources().any(|kept| kept == source) {
+        for source in seen.stored.claim().map(|seen_claim| Vec::from_iter(seen_claim.sources())).unwrap_or_default() {
+            if !claim.sources().any(|remaining_source| remaining_source == source) {
                 // A failure is ignored, because a source's record is read only while the claim names that source.
                 let _ = self.remove_record(source).await;
             }
         }
-        let kept_in = if is_stored { self.directory().unwrap_or_default() } else { String::new() };
-        self.journal.record_claim(&journal_key(target), &kept_in, &claim)
+        let claim_directory = if is_stored { self.directory().unwrap_or_default() } else { String::new() };
+        self.journal.record_claim(&journal_key(target), &claim_directory, &claim)
     }
 
     /// Removes the published list of the files that `source` has in this copy.
@@ -378,12 +383,12 @@ impl Records {
             backend.put(&name, &file, &Attributes::default(), data.clone()).await?;
             backend.sync(std::slice::from_ref(&name)).await
         };
-        let written = match put().await {
+        let write_result = match put().await {
             // Releasing another claim may have just removed a parent directory, so try once more.
             Err(TransferError::NotFound { .. }) => put().await,
-            written => written,
+            write_result => write_result,
         };
-        match written {
+        match write_result {
             Err(error) if is_unavailable(&error) => {
                 let error = &error as &dyn std::error::Error;
                 tracing::warn!(
@@ -392,7 +397,7 @@ impl Records {
                 );
                 Ok(false)
             }
-            written => written.map(|()| true),
+            write_result => write_result.map(|()| true),
         }
     }
 
@@ -454,16 +459,17 @@ impl Records {
         if self.directory().is_none() || self.journal.has_started(job)? {
             return Ok(false);
         }
+        let keep_job = false;
         let restored = self.journal.restore(job, &description::journal_of(&self.storage, &self.token.claim.path)).await;
         match restored {
-            Err(error) if error.is_transient() => self.journal.forget(job, false).and(Err(error)),
+            Err(error) if error.is_transient() => self.journal.forget(job, keep_job).and(Err(error)),
             Err(error) => {
                 let error = &error as &dyn std::error::Error;
                 tracing::warn!(
                     error,
                     "cannot restore a copy's journal from its Storage, so its files are compared again"
                 );
-                self.journal.forget(job, false).map(|()| false)
+                self.journal.forget(job, keep_job).map(|()| false)
             }
             restored => restored,
         }
@@ -472,19 +478,19 @@ impl Records {
     /// Withdraws this source from a directory that other sources also sync into: removes its own records, and leaves
     /// the claim to the others. Returns `false`, and does nothing, if there are no others.
     async fn leave_shared_directory(&self) -> Result<bool, TransferError> {
-        let own = &self.token.claim;
-        let stored = self.read(&own.path).await?;
-        let Some(found) = stored.claim() else { return Ok(false) };
-        let mut shared_with = self.token.other_sources(found);
+        let own_claim = &self.token.claim;
+        let stored = self.read(&own_claim.path).await?;
+        let Some(stored_claim) = stored.claim() else { return Ok(false) };
+        let mut shared_with = self.token.other_sources(stored_claim);
         if shared_with.is_empty() {
             return Ok(false);
         }
-        self.remove_record(&own.source).await?;
-        description::remove_earlier(&self.storage, own, u64::MAX, false).await?;
+        self.remove_record(&own_claim.source).await?;
+        description::remove_earlier(&self.storage, own_claim, u64::MAX, false).await?;
         // In a plain claim, the first of the remaining sources takes this source's place.
-        let source = if found.is_plain() { shared_with.remove(0) } else { String::new() };
-        let rest = serde_json::json!(Claim { source, shared_with, ..found.clone() });
-        self.put(&own.path, &stored, Bytes::from(rest.to_string())).await.map(|_| true)
+        let source = if stored_claim.is_plain() { shared_with.remove(0) } else { String::new() };
+        let remaining_claim = serde_json::json!(Claim { source, shared_with, ..stored_claim.clone() });
+        self.put(&own_claim.path, &stored, Bytes::from(remaining_claim.to_string())).await.map(|_| true)
     }
 
     /// Removes the copy's description and claim from the Storage, and the claim from the journal. If other sources

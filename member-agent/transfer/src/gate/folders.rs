@@ -65,22 +65,25 @@ impl Mounts {
         above.max_by_key(|line| line.directory.as_os_str().len())
     }
 
-    /// Returns an identity for the resolved path `real` that does not depend on where it is mounted.
+    /// Returns an identity for the resolved `real_path` that does not depend on where it is mounted.
     ///
     /// It consists of the file system (its server, or else the boot id and device) and the path within that file
     /// system.
-    fn place(&self, real: &Path) -> Place {
-        let (server, path) = match self.holding(real) {
-            Some(line) => {
-                let (server, export) = match line.source.split_once(":/") {
-                    _ if !is_network(line) => (format!("{} {}", self.boot, line.device), ""),
-                    Some((server, export)) => (server.to_owned(), export),
-                    None => (line.source.clone(), ""),
+    fn place(&self, real_path: &Path) -> Place {
+        let (server, path) = match self.holding(real_path) {
+            Some(mount) => {
+                let (server, export) = if is_network(mount) {
+                    match mount.source.split_once(":/") {
+                        Some((server, export)) => (server.to_owned(), export),
+                        None => (mount.source.clone(), ""),
+                    }
+                } else {
+                    (format!("{} {}", self.boot, mount.device), "")
                 };
-                let below = real.strip_prefix(&line.directory).unwrap_or(real);
-                (server, format!("{export}/{}/{}", line.root, below.display()))
+                let path_in_mount = real_path.strip_prefix(&mount.directory).unwrap_or(real_path);
+                (server, format!("{export}/{}/{}", mount.root, path_in_mount.display()))
             }
-            None => (self.boot.clone() + " ", real.display().to_string()),
+            None => (self.boot.clone() + " ", real_path.display().to_string()),
         };
         let path = path.split('/').filter(|name| !name.is_empty()).flat_map(|name| ["/", name]).collect();
         Place { kind: StoreKind::Folder, server, bucket: String::new(), path }
@@ -152,17 +155,17 @@ pub(super) async fn overlapping<'a>(
     // The path is resolved before the mounts are read, because resolving it may trigger an automatic mount.
     let resolving = fluvial_runtime::spawn_blocking(move || (resolve(&path), Mounts::read()));
     // If the task panics or is cancelled, no overlap is reported.
-    let (real, mounts) = resolving.await.ok()?;
-    let own = mounts.places(&real);
+    let (real_path, mounts) = resolving.await.ok()?;
+    let target_places = mounts.places(&real_path);
     for nearby in nearby_places {
-        let theirs = match &nearby.reach {
+        let other_places = match &nearby.reach {
             Reach::Open(location) => match location.place().filter(|place| place.kind == StoreKind::Folder) {
                 Some(place) => mounts.places(&resolve_in_time(&mounts, Path::new("/").join(place.path), context).await),
                 None => continue,
             },
             Reach::Named(place) => vec![place.clone()],
         };
-        if own.iter().any(|own| theirs.iter().any(|theirs| own.contains(theirs) || theirs.contains(own))) {
+        if target_places.iter().any(|one| other_places.iter().any(|other| one.contains(other) || other.contains(one))) {
             return Some(nearby);
         }
     }

@@ -71,7 +71,7 @@ pub(super) fn next_step(pair: &Pair, answers: &Answers) -> Step {
     // No probe is sent for a plan, which must write nothing, or to a server that has recently failed to answer one.
     // Without a probe, the result is too uncertain to be remembered.
     let skips_probe = pair.intent == Intent::Plan || (trusts_earlier_results && pair.was_silent);
-    let separate = if skips_probe { Step::Separate } else { Step::RememberSeparate };
+    let separate_verdict = if skips_probe { Step::Separate } else { Step::RememberSeparate };
 
     // First probe: write a file through one address, and look for it through the other.
     let probe = match answers.probe {
@@ -82,13 +82,13 @@ pub(super) fn next_step(pair: &Pair, answers: &Answers) -> Step {
     match probe {
         Probe::Seen => return Step::Overlapping,
         // Buckets have no links, so there is no other way for them to overlap.
-        Probe::NotSeen if pair.kind == StoreKind::Bucket => return separate,
+        Probe::NotSeen if pair.kind == StoreKind::Bucket => return separate_verdict,
         Probe::NotSeen | Probe::Inconclusive => {}
     }
     // Then compare the servers' addresses.
     match answers.has_same_address {
         None => return Step::CompareAddresses,
-        Some(false) => return separate,
+        Some(false) => return separate_verdict,
         Some(true) => {}
     }
     // Nested paths at one address overlap, unless a probe has shown otherwise.
@@ -97,12 +97,12 @@ pub(super) fn next_step(pair: &Pair, answers: &Answers) -> Step {
     }
     // On one SSH server, links may still join two paths that look separate.
     if pair.kind != StoreKind::Sftp {
-        return separate;
+        return separate_verdict;
     }
     match answers.is_nested_after_links {
         None => Step::ResolveLinks,
         Some(true) => Step::Overlapping,
-        Some(false) => separate,
+        Some(false) => separate_verdict,
     }
 }
 

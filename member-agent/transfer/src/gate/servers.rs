@@ -58,32 +58,38 @@ impl Prober<'_> {
     /// Whether the target overlaps the other source, repository or copy that `reach` names. It asks the servers the
     /// questions that `next_step` chooses, and caches a result that the two are separate.
     pub(super) async fn overlaps(&self, reach: &Reach) -> Result<bool, TransferError> {
-        let (other, keys) = match reach {
+        let (other_place, other_location) = match reach {
             Reach::Open(location) => (location.place(), Some(location)),
             Reach::Named(place) => (Some(place.clone()), None),
         };
-        let Some(other) = other else { return Ok(false) };
-        let earlier = self.location.context.state::<EarlierResults>();
-        let places = (self.place.clone(), other.clone());
+        let Some(other_place) = other_place else { return Ok(false) };
+        let earlier_results = self.location.context.state::<EarlierResults>();
+        let places = (self.place.clone(), other_place.clone());
         let pair = Pair {
             intent: self.intent,
-            kind: other.kind,
-            by_name: self.place.overlap(&other),
-            is_nested: self.place.is_nested_with(&other),
-            has_keys: keys.is_some(),
-            was_separate: earlier.separate.get(&places).is_some_and(|since| since.elapsed() < MEMORY),
-            was_silent: earlier.silent.get(&other.server).is_some_and(|since| since.elapsed() < SILENCE),
+            kind: other_place.kind,
+            by_name: self.place.overlap(&other_place),
+            is_nested: self.place.is_nested_with(&other_place),
+            has_keys: other_location.is_some(),
+            was_separate: earlier_results.separate.get(&places).is_some_and(|since| since.elapsed() < MEMORY),
+            was_silent: earlier_results.silent.get(&other_place.server).is_some_and(|since| since.elapsed() < SILENCE),
         };
         let mut answers = Answers::default();
         loop {
             match next_step(&pair, &answers) {
-                Step::SendProbe => answers.probe = Some(self.probe(&other, keys, &earlier).await?),
-                Step::CompareAddresses => answers.has_same_address = Some(have_one_address(self.place, &other).await),
-                Step::ResolveLinks => answers.is_nested_after_links = Some(self.is_nested_after_links(&other).await?),
+                Step::SendProbe => {
+                    answers.probe = Some(self.probe(&other_place, other_location, &earlier_results).await?);
+                }
+                Step::CompareAddresses => {
+                    answers.has_same_address = Some(have_one_address(self.place, &other_place).await);
+                }
+                Step::ResolveLinks => {
+                    answers.is_nested_after_links = Some(self.is_nested_after_links(&other_place).await?);
+                }
                 Step::Overlapping => return Ok(true),
                 Step::Separate => return Ok(false),
                 Step::RememberSeparate => {
-                    earlier.separate.insert(places, Instant::now());
+                    earlier_results.separate.insert(places, Instant::now());
                     return Ok(false);
                 }
             }
@@ -93,45 +99,45 @@ impl Prober<'_> {
     /// Tests whether the target and `other` are in one store: writes an empty file through the target's address, looks
     /// for it through `other`'s, and removes it again.
     ///
-    /// `keys` is `other`'s location with its credentials. A server that does not answer is noted in `earlier`.
+    /// `other_location` has the credentials for `other`. A server that does not answer is noted in `earlier_results`.
     async fn probe(
         &self,
         other: &Place,
-        keys: Option<&Location>,
-        earlier: &EarlierResults,
+        other_location: Option<&Location>,
+        earlier_results: &EarlierResults,
     ) -> Result<Probe, TransferError> {
-        let Some(keys) = keys else { return Ok(Probe::Inconclusive) };
+        let Some(other_location) = other_location else { return Ok(Probe::Inconclusive) };
         // Try Fluvial's own directory first, and then the directory that both would share.
         let own_files = self.own_files.and_then(|uri| Place::new(uri, "")).map(|place| place.path);
-        let common = if self.place.contains_path(other) { &other.path } else { &self.place.path };
-        for directory in own_files.iter().chain([common]) {
+        let shared_directory = if self.place.contains_path(other) { &other.path } else { &self.place.path };
+        for directory in own_files.iter().chain([shared_directory]) {
             let name = format!("{PROBE}{:016x}", rand::random::<u64>());
             let Ok(name) = RelativePath::parse(&name) else { continue };
-            let Ok(theirs) = with_path(keys, directory).open() else { return Ok(Probe::Inconclusive) };
-            let ours = with_path(self.location, directory).open_in_place()?;
+            let Ok(other_backend) = with_path(other_location, directory).open() else { return Ok(Probe::Inconclusive) };
+            let target_backend = with_path(self.location, directory).open_in_place()?;
             // Try a delete first, and skip this directory if that is denied. Otherwise every check would leave a probe
             // behind.
-            if matches!(ours.remove(&name).await, Err(TransferError::Denied { .. })) {
+            if matches!(target_backend.remove(&name).await, Err(TransferError::Denied { .. })) {
                 continue;
             }
             let empty_file = File { size: 0, mtime_ns: 0, mode: 0o644, digest: None };
-            match ours.put(&name, &empty_file, &Attributes::default(), Bytes::new()).await {
+            match target_backend.put(&name, &empty_file, &Attributes::default(), Bytes::new()).await {
                 Err(error) if error.is_transient() => return Err(error),
                 Err(_) => continue,
                 Ok(_) => {}
             }
-            let seen = timeout(PROBE_TIMEOUT, theirs.stat(&name)).await;
-            ours.remove(&name).await?;
-            match seen {
+            let lookup = timeout(PROBE_TIMEOUT, other_backend.stat(&name)).await;
+            target_backend.remove(&name).await?;
+            match lookup {
                 Ok(Ok(_)) => return Ok(Probe::Seen),
                 Ok(Err(TransferError::NotFound { .. } | TransferError::NoSuchBucket { .. })) => {
                     return Ok(Probe::NotSeen);
                 }
                 // The credentials work, but not in this directory, so try the next one.
-                Ok(Err(TransferError::Denied { .. })) if can_list(keys).await => {}
+                Ok(Err(TransferError::Denied { .. })) if can_list(other_location).await => {}
                 Ok(Err(error)) if !error.is_transient() => return Ok(Probe::Inconclusive),
                 _ => {
-                    earlier.silent.insert(other.server.clone(), Instant::now());
+                    earlier_results.silent.insert(other.server.clone(), Instant::now());
                     return Ok(Probe::Inconclusive);
                 }
             }
@@ -177,14 +183,14 @@ async fn have_one_address(one: &Place, other: &Place) -> bool {
             StoreKind::Sftp => format!("{host}:22"),
             _ => return Vec::new(),
         };
-        let found = timeout(PROBE_TIMEOUT, tokio::net::lookup_host(host)).await;
-        found.ok().and_then(Result::ok).map(Iterator::collect).unwrap_or_default()
+        let lookup = timeout(PROBE_TIMEOUT, tokio::net::lookup_host(host)).await;
+        lookup.ok().and_then(Result::ok).map(Iterator::collect).unwrap_or_default()
     }
     if !one.server.is_empty() && one.server == other.server {
         return true;
     }
     // A server name may end in `/ACCOUNT`. Different accounts are separate even at one address.
     let account = |place: &Place| place.server.split_once('/').map(|(_, account)| account.to_owned());
-    let (ours, theirs) = tokio::join!(addresses(one), addresses(other));
-    account(one) == account(other) && ours.iter().any(|address| theirs.contains(address))
+    let (first_addresses, other_addresses) = tokio::join!(addresses(one), addresses(other));
+    account(one) == account(other) && first_addresses.iter().any(|address| other_addresses.contains(address))
 }

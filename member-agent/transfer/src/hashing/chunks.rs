@@ -74,23 +74,24 @@ impl Chunker {
 
     /// Cuts the next bytes of the range into chunks, and advances the range past them.
     fn cut(&mut self, data: &[u8]) -> Chunks {
-        let average = self.request.average_size as usize;
+        let average_size = self.request.average_size as usize;
         let is_last = self.request.range.start + data.len() as u64 == self.request.range.end;
         let mut chunks = Vec::new();
-        let mut used = 0;
-        for cut in FastCDC::new(data, average / SPREAD, average, average * SPREAD) {
+        let mut consumed_bytes = 0;
+        for cut in FastCDC::new(data, average_size / SPREAD, average_size, average_size * SPREAD) {
             let end = cut.offset + cut.length;
             // The last chunk may end only because the data does, so the next step reads it again.
             if end == data.len() && !is_last {
                 break;
             }
             let mut hash = [0; 8];
-            hash.copy_from_slice(&blake3::hash(&data[used..end]).as_bytes()[..8]);
+            hash.copy_from_slice(&blake3::hash(&data[consumed_bytes..end]).as_bytes()[..8]);
             chunks.push(Chunk { hash: u64::from_le_bytes(hash), length: cut.length as u32 });
-            used = end;
+            consumed_bytes = end;
         }
-        let parts = self.request.part_size.map(|size| self.hash_parts(&data[..used], size)).unwrap_or_default();
-        self.request.range.start += used as u64;
+        let parts =
+            self.request.part_size.map(|size| self.hash_parts(&data[..consumed_bytes], size)).unwrap_or_default();
+        self.request.range.start += consumed_bytes as u64;
         Chunks { chunks, parts }
     }
 
@@ -98,14 +99,14 @@ impl Chunker {
     /// that ends within `data`.
     fn hash_parts(&mut self, mut data: &[u8], part_size: u64) -> Vec<Digest> {
         let mut digests = Vec::new();
-        let mut at = self.request.range.start;
+        let mut offset = self.request.range.start;
         while !data.is_empty() {
-            let length = (part_size - at % part_size).min(data.len() as u64);
-            let (of_part, rest) = data.split_at(length as usize);
-            self.part.update(of_part);
+            let length = (part_size - offset % part_size).min(data.len() as u64);
+            let (part_bytes, rest) = data.split_at(length as usize);
+            self.part.update(part_bytes);
             data = rest;
-            at += length;
-            if at.is_multiple_of(part_size) || at == self.request.range.end {
+            offset += length;
+            if offset.is_multiple_of(part_size) || offset == self.request.range.end {
                 digests.push(Digest::from_bytes(*self.part.finalize().as_bytes()));
                 self.part.reset();
             }

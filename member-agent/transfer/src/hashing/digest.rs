@@ -41,8 +41,8 @@ pub(crate) async fn has_contents(
     if let Some(digest) = file.digest {
         return Ok(read_digest(backend, path, tag, file.size).await? == digest);
     }
-    let Entry::File(found) = backend.describe(path).await?.entry else { return Ok(false) };
-    if (found.size, found.mtime_ns) != (file.size, backend.capabilities().stored_time(file.mtime_ns)) {
+    let Entry::File(stored_file) = backend.describe(path).await?.entry else { return Ok(false) };
+    if (stored_file.size, stored_file.mtime_ns) != (file.size, backend.capabilities().stored_time(file.mtime_ns)) {
         return Ok(false);
     }
     if let Some(bucket) = Objects::behind(backend)

@@ -143,12 +143,12 @@ impl Check<'_> {
         let backend = self.backend;
         let file = self.file;
         let path = self.path("file");
-        let plain = Attributes::default();
+        let no_attributes = Attributes::default();
         self.attempt(Call::List, None, or_missing(backend.probe(Access::Read))).await;
         for directory in [RelativePath::root(), self.path("")] {
             self.attempt(Call::Write, None, backend.make_directory(&directory, false)).await;
         }
-        let put = || backend.put(&path, &file, &plain, DATA);
+        let put = || backend.put(&path, &file, &no_attributes, DATA);
         if let Some(written) = self.attempt(Call::Write, Some(&path), put()).await {
             self.supports(Call::Checksums, written.checked);
             if let Some(bucket) = backend.as_bucket() {
@@ -157,7 +157,7 @@ impl Check<'_> {
             let tag = self.attempt(Call::Replace, None, put()).await.unwrap_or(written).tag;
             if self.read(&path, &tag).await {
                 let copy = self.path("copy");
-                let attempt = backend.rename(&path, &tag, &copy, &file, &plain);
+                let attempt = backend.rename(&path, &tag, &copy, &file, &no_attributes);
                 // The call succeeded but returned `None`: the store cannot copy server-side, and wrote nothing.
                 if let Some(None) = self.attempt(Call::CopyInStore, Some(&copy), attempt).await {
                     self.written.remove(&copy);
@@ -201,25 +201,29 @@ impl Check<'_> {
         let file = self.file;
         let path = self.path("tagged");
         let pairs = || [("check".to_owned(), "1".to_owned())].into();
-        let sent = Attributes {
+        let sent_attributes = Attributes {
             content_type: Some("text/plain".to_owned()),
             metadata: pairs(),
             tags: pairs(),
             ..Attributes::default()
         };
-        let has_tags = backend.dropped_attributes(&sent).is_none();
-        self.attempt(Call::WriteTags, Some(&path), backend.put(&path, &file, &sent, DATA)).await?;
-        let dropped = backend.dropped_attributes(&sent);
-        if !has_tags {
+        let claims_to_keep_tags = backend.dropped_attributes(&sent_attributes).is_none();
+        self.attempt(Call::WriteTags, Some(&path), backend.put(&path, &file, &sent_attributes, DATA)).await?;
+        let drop_reason = backend.dropped_attributes(&sent_attributes);
+        if !claims_to_keep_tags {
             self.supports(Call::WriteTags, false);
             self.supports(Call::ReadTags, false);
-        } else if let Some(why) = &dropped {
+        } else if let Some(why) = &drop_reason {
             self.results.push((Call::WriteTags, Outcome::Denied, why.clone()));
         }
-        let kept = self.attempt(Call::Metadata, None, backend.attributes(&path)).await?;
-        self.supports(Call::Metadata, (&kept.content_type, &kept.metadata) == (&sent.content_type, &sent.metadata));
-        if dropped.is_none() {
-            if kept.tags == sent.tags {
+        let stored_attributes = self.attempt(Call::Metadata, None, backend.attributes(&path)).await?;
+        self.supports(
+            Call::Metadata,
+            (&stored_attributes.content_type, &stored_attributes.metadata)
+                == (&sent_attributes.content_type, &sent_attributes.metadata),
+        );
+        if drop_reason.is_none() {
+            if stored_attributes.tags == sent_attributes.tags {
                 self.supports(Call::ReadTags, true);
             // S3 hides even the number of tags from callers who may not read them. So request the tags explicitly, to
             // tell a denied read from a store that keeps none.
@@ -277,7 +281,7 @@ impl Check<'_> {
     async fn clean_up(&mut self) -> Vec<String> {
         let backend = self.backend;
         let deadline = Instant::now() + CLEANUP_TIMEOUT;
-        let mut left = Vec::new();
+        let mut left_behind = Vec::new();
         let files = self.written.clone();
         let uploads = self.uploads.clone();
         let directory = self.path("");
@@ -288,24 +292,24 @@ impl Check<'_> {
         for (path, id) in &uploads {
             attempts.push((Call::AbortUpload, format!("{path} (upload {id})"), backend.abort(path, id)));
         }
-        let mut running = Vec::new();
-        for (call, what, attempt) in attempts {
-            running.push(async move { (call, what, timeout_at(deadline, attempt).await) });
+        let mut timed_attempts = Vec::new();
+        for (call, name, attempt) in attempts {
+            timed_attempts.push(async move { (call, name, timeout_at(deadline, attempt).await) });
         }
-        for (call, what, result) in join_all(running).await {
+        for (call, name, result) in join_all(timed_attempts).await {
             match result.unwrap_or_else(|_| Err(self.timeout_error())) {
                 Ok(()) => self.supports(call, true),
                 Err(error) => {
                     self.record(call, &error);
-                    left.push(what);
+                    left_behind.push(name);
                 }
             }
         }
-        let is_emptied = left.is_empty() && !files.is_empty();
+        let is_emptied = left_behind.is_empty() && !files.is_empty();
         if is_emptied && !matches!(timeout_at(deadline, backend.remove(&directory)).await, Ok(Ok(()))) {
-            left.push(format!("{directory}/"));
+            left_behind.push(format!("{directory}/"));
         }
-        left
+        left_behind
     }
 
     /// Returns the outcome and message of `call`: its first result that is not `Ok`, or else `Ok`. A call without any

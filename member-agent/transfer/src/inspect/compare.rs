@@ -54,49 +54,35 @@ pub async fn compare_sources(
         .await;
     };
     let is_in_folder = baseline.is_in_folder;
-    // First judge what the listing alone can show. The remaining files go to `unsure`, which is on disk because there
-    // may be millions.
+    // First judge what the listing alone can show. The remaining files go to `files_to_read`, which is on disk because
+    // there may be millions.
     let details: Vec<Detail> = mounts.iter().map(|mount| mount.backend.source_detail()).collect();
-    let listed = listing.clone();
+    let source_listing = listing.clone();
     let store = blocks.clone();
     let file = scratch.path().join("unsure");
-    let (mut changes, unsure) = blocking(move || {
-        let unsure = Listing::create(&file)?;
-        let mut changes = compare_by_listing(&listed, &details, &baseline, &store, &unsure)?;
+    let (mut changes, files_to_read) = blocking(move || {
+        let files_to_read = Listing::create(&file)?;
+        let mut changes = compare_by_listing(&source_listing, &details, &baseline, &store, &files_to_read)?;
         if let Some((journal, job)) = baseline.raw_keys.as_ref().filter(|_| has_raw_keys) {
             let reads_all = baseline.copied_by.is_none();
-            let comparison =
-                RawComparison { listing: &listed, journal, job, root: baseline.root, blocks: &store, reads_all };
-            comparison.run(&mut changes, &unsure)?;
+            let comparison = RawComparison {
+                listing: &source_listing,
+                journal,
+                job,
+                root: baseline.root,
+                blocks: &store,
+                reads_all,
+            };
+            comparison.run(&mut changes, &files_to_read)?;
         }
-        Ok((changes, unsure))
+        Ok((changes, files_to_read))
     })
     .await?;
 
     if is_in_folder {
         listing.excuse_typed_markers(mounts).await?;
     }
-    // Then read the files in `unsure`, and compare their contents with the baseline.
-    let mut after = None;
-    loop {
-        let page = unsure.page(after.as_ref())?;
-        let Some(last) = page.last() else { break };
-        after = Some(last.path.clone());
-        let reads: Vec<_> = page.iter().map(|row| has_contents(&mounts[row.mount], row)).collect();
-        let results: Vec<_> = stream::iter(reads).buffered(CONCURRENT_READS).collect().await;
-        for (row, result) in page.iter().zip(results) {
-            match result {
-                Ok(true) => changes.compared += 1,
-                Ok(false) | Err(TransferError::Changed { .. } | TransferError::NotFound { .. }) => {
-                    note(&listing, &row.path, FileReason::Changed, &mut changes.changed)?;
-                }
-                Err(error) => match error.unreadable_file() {
-                    Some(reason) => listing.report(&ReportedFile::new(&row.path, reason, chain(&error)))?,
-                    None => return Err(error),
-                },
-            }
-        }
-    }
+    compare_by_reading(mounts, &listing, &files_to_read, &mut changes).await?;
     let blocks = blocks.clone();
     blocking(move || Ok((changes, listing.store_report(&blocks)?))).await
 }
@@ -107,17 +93,48 @@ fn note(listing: &Listing, path: &RelativePath, reason: FileReason, count: &mut 
     listing.report(&ReportedFile::new(path, reason, ""))
 }
 
+/// Reads `files_to_read`, and counts those that have their expected contents. The others are reported in the
+/// sources' `listing`.
+async fn compare_by_reading(
+    mounts: &[OpenMount],
+    listing: &Listing,
+    files_to_read: &Listing,
+    changes: &mut Changes,
+) -> Result<(), TransferError> {
+    let mut cursor = None;
+    loop {
+        let page = files_to_read.page(cursor.as_ref())?;
+        let Some(last_row) = page.last() else { break };
+        cursor = Some(last_row.path.clone());
+        let reads: Vec<_> = page.iter().map(|row| has_contents(&mounts[row.mount], row)).collect();
+        let results: Vec<_> = stream::iter(reads).buffered(CONCURRENT_READS).collect().await;
+        for (row, result) in page.iter().zip(results) {
+            match result {
+                Ok(true) => changes.compared += 1,
+                Ok(false) | Err(TransferError::Changed { .. } | TransferError::NotFound { .. }) => {
+                    note(listing, &row.path, FileReason::Changed, &mut changes.changed)?;
+                }
+                Err(error) => match error.unreadable_file() {
+                    Some(reason) => listing.report(&ReportedFile::new(&row.path, reason, chain(&error)))?,
+                    None => return Err(error),
+                },
+            }
+        }
+    }
+    Ok(())
+}
+
 /// Compares the sources' `listing` with the baseline's manifest without reading any file. Counts the unchanged files,
 /// and counts and reports the added, removed and resized ones.
 ///
-/// The other files must be read, so they are put into `unsure` with their expected entries. `details` says how much
-/// metadata each source lists.
+/// The other files must be read, so they are put into `files_to_read` with their expected entries. `details` says how
+/// much metadata each source lists.
 fn compare_by_listing(
     listing: &Listing,
     details: &[Detail],
     baseline: &Baseline,
     blocks: &BlockStore,
-    unsure: &Listing,
+    files_to_read: &Listing,
 ) -> Result<Changes, TransferError> {
     let mut changes = Changes::default();
     let mut added = 0;
@@ -141,26 +158,26 @@ fn compare_by_listing(
         };
         let done = baseline.copied_by.as_ref().map(|(journal, job)| journal.done_file(job, &path)).transpose()?;
         let detail = details[row.mount];
-        let expected = Listed { entry, ..row.clone() };
+        let expected_row = Listed { entry, ..row.clone() };
         let has_revision = |tag: &Tag| !tag.0.is_empty() && *tag == row.revision(detail);
         let is_unchanged = done
             .flatten()
-            .is_some_and(|done| is_recorded_as(&done.entry, &expected.entry) && has_revision(&done.source_tag));
+            .is_some_and(|done| is_recorded_as(&done.entry, &expected_row.entry) && has_revision(&done.source_tag));
         if is_unchanged {
             changes.unchanged += 1;
-        } else if row.size() == expected.size() {
-            page.push(expected);
+        } else if row.size() == expected_row.size() {
+            page.push(expected_row);
         } else {
             note(listing, &path, FileReason::Changed, &mut changes.changed)?;
         }
         if page.len() == PAGE {
-            unsure.put(&std::mem::take(&mut page))?;
+            files_to_read.put(&std::mem::take(&mut page))?;
         }
     }
     while let Some(row) = rows.next()? {
         report_added(row)?;
     }
-    unsure.put(&page)?;
+    files_to_read.put(&page)?;
     Ok(Changes { added, ..changes })
 }
 

@@ -37,23 +37,23 @@ pub async fn compare(
     blocks: &BlockStore,
 ) -> Result<(u64, Summary), TransferError> {
     let scratch = blocks.scratch()?;
-    let files = ["source", "target"].map(|name| scratch.path().join(name));
+    let listing_files = ["source", "target"].map(|name| scratch.path().join(name));
     if !are_files {
         raw::allow([&source.backend, &target.backend]);
     }
-    let (at_source, at_target) = tokio::try_join!(
-        Listing::of_sources(&files[0], std::slice::from_ref(source)),
-        Listing::of_sources(&files[1], std::slice::from_ref(target)),
+    let (source_listing, target_listing) = tokio::try_join!(
+        Listing::of_sources(&listing_files[0], std::slice::from_ref(source)),
+        Listing::of_sources(&listing_files[1], std::slice::from_ref(target)),
     )?;
     if !target.backend.keeps_attributes() {
-        at_source.excuse_typed_markers(std::slice::from_ref(source)).await?;
+        source_listing.excuse_typed_markers(std::slice::from_ref(source)).await?;
     }
-    let source = Tree { backend: &*source.backend, listing: at_source.clone() };
-    let target = Tree { backend: &*target.backend, listing: at_target.clone() };
-    let only_file = if are_files { at_target.path_after(&RelativePath::root())? } else { None };
-    let mut equal = 0;
-    let mut page = at_source.page(None)?;
-    while let Some(last) = page.last() {
+    let source = Tree { backend: &*source.backend, listing: source_listing.clone() };
+    let target = Tree { backend: &*target.backend, listing: target_listing.clone() };
+    let only_file = if are_files { target_listing.path_after(&RelativePath::root())? } else { None };
+    let mut equal_count = 0;
+    let mut page = source_listing.page(None)?;
+    while let Some(last_row) = page.last() {
         let rows = page.iter().filter(|row| !row.entry.is_directory());
         let reads: Vec<_> = rows
             .map(|row| Box::pin(difference(&source, &target, row, only_file.as_ref().unwrap_or(&row.path))))
@@ -61,30 +61,30 @@ pub async fn compare(
         let mut results = stream::iter(reads).buffer_unordered(CONCURRENT_FILES);
         while let Some(result) = results.next().await {
             match result? {
-                Some(file) => at_source.report(&file)?,
-                None => equal += 1,
+                Some(file) => source_listing.report(&file)?,
+                None => equal_count += 1,
             }
         }
         drop(results);
-        page = at_source.page(Some(&last.path))?;
+        page = source_listing.page(Some(&last_row.path))?;
     }
     let blocks = blocks.clone();
     blocking(move || {
         if !are_files {
-            report_extra(&at_source, &at_target)?;
+            report_extra(&source_listing, &target_listing)?;
         }
-        Ok((equal, at_source.store_report(&blocks)?))
+        Ok((equal_count, source_listing.store_report(&blocks)?))
     })
     .await
 }
 
 /// Adds the files that only the target has to the report of the source's listing.
 fn report_extra(source: &Listing, target: &Listing) -> Result<(), TransferError> {
-    let mut at_source = Rows::of(source);
-    let mut at_target = Rows::of(target);
-    while let Some(row) = at_target.next()? {
+    let mut source_rows = Rows::of(source);
+    let mut target_rows = Rows::of(target);
+    while let Some(row) = target_rows.next()? {
         let is_extra =
-            !row.entry.is_directory() && at_source.seek(&row.path)?.is_none_or(|row| row.entry.is_directory());
+            !row.entry.is_directory() && source_rows.seek(&row.path)?.is_none_or(|row| row.entry.is_directory());
         if is_extra
             && counterpart(source, &row.path, row.size())?.is_none()
             && source.reported(&row.path)?.is_none()

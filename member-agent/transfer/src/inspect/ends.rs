@@ -109,23 +109,27 @@ fn is_home(path: &Path) -> bool {
 fn folder(path: &Path) -> Result<Target, String> {
     let is_missing = |path: &Path| path.metadata().is_err_and(|error| error.kind() == ErrorKind::NotFound);
     let is_file = path.is_file();
-    let nearest = path.ancestors().skip(usize::from(is_file)).find(|path| !is_missing(path)).unwrap_or(path);
-    let nearest_metadata = nearest.metadata().map_err(|error| format!("{}: {error}", nearest.display()))?;
-    match writable(nearest) {
-        _ if !nearest_metadata.is_dir() => return Err(format!("{} is not a directory", nearest.display())),
+    let nearest_existing = path.ancestors().skip(usize::from(is_file)).find(|path| !is_missing(path)).unwrap_or(path);
+    let nearest_metadata =
+        nearest_existing.metadata().map_err(|error| format!("{}: {error}", nearest_existing.display()))?;
+    if !nearest_metadata.is_dir() {
+        return Err(format!("{} is not a directory", nearest_existing.display()));
+    }
+    match writable(nearest_existing) {
         Ok(()) => {}
         // The copy of a read-only directory is read-only too. A pass makes it writable while it works.
-        Err(Errno::EACCES) if nearest == path && nearest_metadata.uid() == geteuid().as_raw() => {}
-        Err(error) => return Err(format!("{} is not writable: {}", nearest.display(), error.desc())),
+        Err(Errno::EACCES) if nearest_existing == path && nearest_metadata.uid() == geteuid().as_raw() => {}
+        Err(error) => return Err(format!("{} is not writable: {}", nearest_existing.display(), error.desc())),
     }
     // Fluvial's records may go into the parent if the target is still to be created, or if the parent is writable and
     // on the same disk. They never go into `/`, or beside a home directory.
     let is_writable_on_same_disk = |parent: &Path| {
-        writable(parent).is_ok() && parent.metadata().is_ok_and(|above| above.dev() == nearest_metadata.dev())
+        writable(parent).is_ok()
+            && parent.metadata().is_ok_and(|parent_metadata| parent_metadata.dev() == nearest_metadata.dev())
     };
     let parent = path.parent().filter(|parent| parent.parent().is_some() && !is_home(path));
-    let may_use_parent = parent.is_some_and(|parent| nearest != path || is_writable_on_same_disk(parent));
-    Ok(Target { is_file, may_be_file: nearest != path, may_use_parent })
+    let may_use_parent = parent.is_some_and(|parent| nearest_existing != path || is_writable_on_same_disk(parent));
+    Ok(Target { is_file, may_be_file: nearest_existing != path, may_use_parent })
 }
 
 #[cfg(test)]

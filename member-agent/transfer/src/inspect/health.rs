@@ -85,14 +85,14 @@ pub async fn check_copies(storage: &Location, copies: Vec<CheckedCopy>) -> Resul
         };
     }
     let checks: Vec<_> = copies.into_iter().map(|copy| check_copy(storage, &*root, copy)).collect();
-    let found: Vec<CheckedCopy> = stream::iter(checks).buffered(CONCURRENCY).try_collect().await?;
+    let checked_copies: Vec<CheckedCopy> = stream::iter(checks).buffered(CONCURRENCY).try_collect().await?;
     if root.capabilities().has_directories()
-        && found.iter().all(|copy| copy.file.is_none())
+        && checked_copies.iter().all(|copy| copy.file.is_none())
         && in_time(root.name(), any_file(&*root)).await?.is_none()
     {
         return Err(storage.bad(UNMOUNTED));
     }
-    Ok(found)
+    Ok(checked_copies)
 }
 
 #[cfg(test)]

@@ -65,13 +65,13 @@ pub async fn candidates(storage: &Location) -> Result<Vec<Candidate>, TransferEr
         Err(TransferError::NotFound { .. }) if !storage.open()?.capabilities().has_directories() => {}
         probed => probed?,
     }
-    let mut found: BTreeMap<String, Candidate> = BTreeMap::new();
+    let mut candidates_by_key: BTreeMap<String, Candidate> = BTreeMap::new();
     for_each_file(&below(storage, &format!("{DIRECTORY}/{}", claims::CLAIMS)), |file| {
         if let Some(path) = file.path.parent().filter(|path| !path.is_root() && file.path.name() == Some(claims::FILE))
         {
-            found.entry(description::key(path.as_str())).or_default().path = Some(path.to_string());
+            candidates_by_key.entry(description::key(path.as_str())).or_default().path = Some(path.to_string());
         }
-        found.len() <= MAX_COPIES
+        candidates_by_key.len() <= MAX_COPIES
     })
     .await?;
     // Add the descriptions. Each is recognized by its first entry, the file `KEY/SERIES/0`.
@@ -80,20 +80,21 @@ pub async fn candidates(storage: &Location) -> Result<Vec<Candidate>, TransferEr
             && description::is_key(key)
             && let Some(series) = Series::parse(series)
         {
-            let known_series = &mut found.entry(key.to_owned()).or_default().series;
+            let known_series = &mut candidates_by_key.entry(key.to_owned()).or_default().series;
             if known_series.len() < MAX_SERIES {
                 known_series.push(series);
             }
         }
-        found.len() <= MAX_COPIES
+        candidates_by_key.len() <= MAX_COPIES
     })
     .await?;
-    if found.len() > MAX_COPIES {
+    if candidates_by_key.len() > MAX_COPIES {
         return Err(storage.bad(format!("it has more than {MAX_COPIES} claims and descriptions")));
     }
-    let mut found: Vec<Candidate> = found.into_iter().map(|(key, candidate)| Candidate { key, ..candidate }).collect();
-    found.sort_by(|one, other| one.path.cmp(&other.path));
-    Ok(found)
+    let mut candidates: Vec<Candidate> =
+        candidates_by_key.into_iter().map(|(key, candidate)| Candidate { key, ..candidate }).collect();
+    candidates.sort_by(|one, other| one.path.cmp(&other.path));
+    Ok(candidates)
 }
 
 /// The blocks that a manifest node refers to: an index's children, or the subdirectories of a page.
@@ -110,46 +111,47 @@ fn references(node: &Node) -> Vec<BlockRef> {
 /// Checks that the manifests are complete and well formed, and returns their totals. It blocks the thread.
 pub fn check_manifests(roots: &[Root], blocks: &BlockStore) -> Result<Vec<Totals>, String> {
     let get = blocks.getter();
-    let mut totals = HashMap::new();
+    let mut actual_totals = HashMap::new();
     let mut claimed_totals = HashSet::new();
     // Read every block once, noting its actual totals and those that its parents claim for it.
-    let mut waiting: Vec<BlockHash> = roots.iter().map(|root| root.block()).collect();
-    let mut entries: u64 = 0;
-    while let Some(hash) = waiting.pop() {
-        if totals.contains_key(&hash) {
+    let mut unread_blocks: Vec<BlockHash> = roots.iter().map(|root| root.block()).collect();
+    let mut entry_count: u64 = 0;
+    while let Some(hash) = unread_blocks.pop() {
+        if actual_totals.contains_key(&hash) {
             continue;
         }
         let node = get(&hash).and_then(|bytes| decode(&bytes).ok());
         let node = node.ok_or_else(|| format!("block {hash} of its manifests is missing"))?;
         if let Node::Page(page) = &node {
-            entries += page.len() as u64;
+            entry_count += page.len() as u64;
         }
-        totals.insert(hash, node.totals());
+        actual_totals.insert(hash, node.totals());
         for block in references(&node) {
             if claimed_totals.insert((block.hash, block.totals)) {
-                waiting.push(block.hash);
+                unread_blocks.push(block.hash);
             }
         }
     }
-    if let Some((hash, _)) = claimed_totals.iter().find(|(hash, sums)| totals.get(hash) != Some(sums)) {
+    if let Some((hash, _)) = claimed_totals.iter().find(|(hash, sums)| actual_totals.get(hash) != Some(sums)) {
         return Err(format!("block {hash} of its manifests has other totals than its parent says"));
     }
 
     // Refuse manifests that share blocks so heavily that they could not be walked.
-    let totals: Vec<Totals> = roots.iter().map(|root| totals.get(&root.block()).copied().unwrap_or_default()).collect();
-    let max_entries = entries.saturating_mul(MAX_SHARING).saturating_add(MAX_SHARED_ENTRIES);
-    if totals.iter().any(|sum| sum.files.saturating_add(sum.dirs) > max_entries) {
-        return Err(format!("its manifests repeat {entries} entries more than {max_entries} times in all"));
+    let root_totals: Vec<Totals> =
+        roots.iter().map(|root| actual_totals.get(&root.block()).copied().unwrap_or_default()).collect();
+    let max_entries = entry_count.saturating_mul(MAX_SHARING).saturating_add(MAX_SHARED_ENTRIES);
+    if root_totals.iter().any(|sum| sum.files.saturating_add(sum.dirs) > max_entries) {
+        return Err(format!("its manifests repeat {entry_count} entries more than {max_entries} times in all"));
     }
     // Walk the first manifest, and the others where they differ from it, to check that their blocks form trees. Symlink
     // targets are not checked, since nothing follows them.
     let invalid = |error: ReadError| fluvial_base::causes::chain(&error);
-    let Some((own, kept)) = roots.split_first() else { return Ok(totals) };
-    walk(*own, get.clone()).try_for_each(|found| found.map(drop).map_err(invalid))?;
-    for root in kept {
-        let _ = diff(*own, *root, &get, &mut |_| ControlFlow::Continue(())).map_err(invalid)?;
+    let Some((first_root, other_roots)) = roots.split_first() else { return Ok(root_totals) };
+    walk(*first_root, get.clone()).try_for_each(|entry| entry.map(drop).map_err(invalid))?;
+    for root in other_roots {
+        let _ = diff(*first_root, *root, &get, &mut |_| ControlFlow::Continue(())).map_err(invalid)?;
     }
-    Ok(totals)
+    Ok(root_totals)
 }
 
 /// The result of comparing a copy with its manifests.
@@ -161,14 +163,14 @@ pub struct Findings {
 }
 
 /// Checks by listing that the copy at `path` has the files of the manifest `root`, with the right sizes. Also finds out
-/// which of the earlier versions `kept` are complete.
+/// which of the earlier versions `kept_roots` are complete.
 ///
 /// `area` is the directory with the saved files of those versions. The manifests must have passed [`check_manifests`].
 pub async fn compare(
     storage: &Location,
     (path, area): (&str, &str),
     root: Root,
-    kept: &[Root],
+    kept_roots: &[Root],
     blocks: &BlockStore,
 ) -> Result<Findings, TransferError> {
     let scratch = blocks.scratch()?;
@@ -180,24 +182,25 @@ pub async fn compare(
         listing => listing?,
     };
     let get = blocks.getter();
-    let differing = blocking(move || {
-        for found in walk(root, get) {
-            let (path, entry) = found.map_err(|source| TransferError::Manifest { op: "compare a copy", source })?;
+    let first_difference = blocking(move || {
+        for manifest_entry in walk(root, get) {
+            let (path, entry) =
+                manifest_entry.map_err(|source| TransferError::Manifest { op: "compare a copy", source })?;
             if entry.is_directory() {
                 continue;
             }
-            let Some(there) = listing.get(&path)? else { return Ok(Some(path.to_string())) };
-            if there.entry.is_directory() || there.size() != (Listed { entry, ..there.clone() }).size() {
+            let Some(listed_row) = listing.get(&path)? else { return Ok(Some(path.to_string())) };
+            if listed_row.entry.is_directory() || listed_row.size() != (Listed { entry, ..listed_row.clone() }).size() {
                 return Ok(Some(path.to_string()));
             }
         }
         Ok(None)
     })
     .await?;
-    let keep = Keep { area: below(storage, &format!("{DIRECTORY}/{area}")), roots: kept.to_vec() };
+    let keep = Keep { area: below(storage, &format!("{DIRECTORY}/{area}")), roots: kept_roots.to_vec() };
     let keeper = Keeper::open(&keep, blocks)?;
     let inventory = keeper.inventory(&*backend, &keeper.list().await?, root, false).await?;
-    Ok(Findings { differing, inventory })
+    Ok(Findings { differing: first_difference, inventory })
 }
 
 #[cfg(test)]

@@ -26,11 +26,11 @@ pub(super) struct RawComparison<'a> {
 
 impl RawComparison<'_> {
     /// Counts and reports the raw keys (keys that are not valid paths) that were added, removed or resized since the
-    /// copy. Keys that must be read to tell go into `unsure`, with their expected entries.
-    pub(super) fn run(&self, changes: &mut Changes, unsure: &Listing) -> Result<(), TransferError> {
+    /// copy. Keys that must be read to tell go into `keys_to_read`, with their expected entries.
+    pub(super) fn run(&self, changes: &mut Changes, keys_to_read: &Listing) -> Result<(), TransferError> {
         let mut page = self.listing.raw_page(None)?;
-        while let Some(last) = page.last() {
-            let mut to_read = Vec::new();
+        while let Some(last_row) = page.last() {
+            let mut page_to_read = Vec::new();
             for row in &page {
                 match self.journal.done_file(self.job, &row.path)? {
                     None => self.unrecorded(row, changes)?,
@@ -38,22 +38,22 @@ impl RawComparison<'_> {
                         changes.unchanged += 1
                     }
                     Some(done) => {
-                        let expected = Listed { entry: done.entry, ..row.clone() };
-                        if expected.size() == row.size() {
-                            to_read.push(expected);
+                        let expected_row = Listed { entry: done.entry, ..row.clone() };
+                        if expected_row.size() == row.size() {
+                            page_to_read.push(expected_row);
                         } else {
                             self.note(&row.path, FileReason::Changed, &mut changes.changed)?;
                         }
                     }
                 }
             }
-            unsure.put(&to_read)?;
-            page = self.listing.raw_page(Some(&last.path))?;
+            keys_to_read.put(&page_to_read)?;
+            page = self.listing.raw_page(Some(&last_row.path))?;
         }
 
         // The recorded keys that the listing lacks have been removed.
-        let mut recorded = self.journal.done_files_after(self.job, RelativePath::parse(RAW_KEYS).ok());
-        while let Some(done) = recorded.next()?.filter(|done| raw_keys::is_raw(&done.path)) {
+        let mut journal_records = self.journal.done_files_after(self.job, RelativePath::parse(RAW_KEYS).ok());
+        while let Some(done) = journal_records.next()?.filter(|done| raw_keys::is_raw(&done.path)) {
             if self.listing.get(&done.path)?.is_none() {
                 self.note(&done.path, FileReason::Removed, &mut changes.removed)?;
             }

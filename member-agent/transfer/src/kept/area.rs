@@ -142,36 +142,36 @@ impl Area {
         Ok(())
     }
 
-    /// Saves the file `found` in `from` under its key, verifies it and makes it durable. The caller must know that it
+    /// Saves `source_file` of `source` under its key, verifies it and makes it durable. The caller must know that it
     /// is the `wanted` file.
     ///
     /// An existing file of that name is replaced, because a power failure may have left it unfinished.
     pub(super) async fn store(
         &self,
-        from: &dyn Reader,
-        found: &Found,
+        source: &dyn Reader,
+        source_file: &Found,
         wanted: Wanted,
         method: Method,
     ) -> Result<(), TransferError> {
         self.created.get_or_try_init(|| self.create()).await?;
         let name = wanted.name();
         // A hard link, or a server-side copy that the store has verified, needs no further check.
-        if (method == Method::Link && self.backend.hard_link(&name, from, found).await?)
-            || (wanted.file.digest.is_none() && Box::pin(self.copy_proven(from, found, wanted)).await?)
+        if (method == Method::Link && self.backend.hard_link(&name, source, source_file).await?)
+            || (wanted.file.digest.is_none() && Box::pin(self.copy_proven(source, source_file, wanted)).await?)
         {
             return self.backend.sync(&[name]).await;
         }
         // Otherwise copy the file, and read it back unless the store has checked it.
         let digest = match wanted.file.digest {
             Some(digest) => digest,
-            None => self.digest(from, found).await?,
+            None => self.digest(source, source_file).await?,
         };
-        if !self.copy(from, found, (name.clone(), digest)).await?.checked
+        if !self.copy(source, source_file, (name.clone(), digest)).await?.checked
             && self.verified(&*self.backend, &name, &File { digest: Some(digest), ..wanted.file }).await?.is_none()
         {
             self.backend.remove(&name).await?;
             let backend = self.backend.name().to_owned();
-            let path = found.path.to_string();
+            let path = source_file.path.to_string();
             return Err(TransferError::DigestMismatch { backend, path });
         }
         self.backend.sync(&[name]).await
@@ -188,23 +188,23 @@ impl Area {
     /// Copies a file into the area under `name`: server-side if possible, and otherwise through this process.
     async fn copy(
         &self,
-        from: &dyn Reader,
-        found: &Found,
+        source: &dyn Reader,
+        source_file: &Found,
         (name, digest): (RelativePath, Digest),
     ) -> Result<Written, TransferError> {
-        let to = &self.backend;
-        let Found { path, tag, entry } = found;
-        let changed = || TransferError::Changed { backend: from.name().to_owned(), path: path.to_string() };
+        let area_backend = &self.backend;
+        let Found { path, tag, entry } = source_file;
+        let changed = || TransferError::Changed { backend: source.name().to_owned(), path: path.to_string() };
         let Entry::File(file) = *entry else { return Err(changed()) };
         let file = File { digest: Some(digest), ..file };
-        if let Some(written) = to.copy_server_side(&name, &file, from, path, tag).await? {
+        if let Some(written) = area_backend.copy_server_side(&name, &file, source, path, tag).await? {
             return Ok(written);
         }
         let _buffer = self.buffer().await?;
         let read = |offset, length| async move {
-            let data = from.read(path, Some(tag), offset, length).await?;
+            let data = source.read(path, Some(tag), offset, length).await?;
             if data.len() as u64 == length { Ok(data) } else { Err(changed()) }
         };
-        Uploader::new(to.clone(), name, file, from.attributes(path).await?).run(1, read).await
+        Uploader::new(area_backend.clone(), name, file, source.attributes(path).await?).run(1, read).await
     }
 }

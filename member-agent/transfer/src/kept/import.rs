@@ -33,23 +33,23 @@ pub fn import<'a>(
 ) -> BoxFuture<'a, Result<Inventory, TransferError>> {
     async move {
         let keeper = &Keeper::open(&Keep { area: permit.target().clone(), roots: vec![root] }, blocks)?;
-        let lost = &OnceLock::new();
-        // Always returns `true`, so that the search goes on after a lost file. The first lost file is noted in `lost`.
+        let first_lost_path = &OnceLock::new();
+        // Always returns `true`, so that the search goes on after a lost file.
         let fetch = |row: Listed, wanted| {
             async move {
                 if !import_file(keeper, source, &row.path, wanted).await? {
-                    lost.get_or_init(|| row.path.to_string());
+                    first_lost_path.get_or_init(|| row.path.to_string());
                 }
                 Ok(true)
             }
             .boxed()
         };
-        let mut missing = keeper.first_missing(root, base, fetch).await?;
-        if let Some(from) = KeptVersion::behind(source) {
-            missing = missing.or(import_rewritten(keeper, from, base, fetch).await?);
+        let mut missing_path = keeper.first_missing(root, base, fetch).await?;
+        if let Some(kept_version) = KeptVersion::behind(source) {
+            missing_path = missing_path.or(import_rewritten(keeper, kept_version, base, fetch).await?);
         }
-        let missing = missing.or_else(|| lost.get().cloned());
-        Ok(Inventory { bytes: keeper.list().await?.sums()?.bytes, versions: vec![(root, missing)] })
+        let missing_path = missing_path.or_else(|| first_lost_path.get().cloned());
+        Ok(Inventory { bytes: keeper.list().await?.sums()?.bytes, versions: vec![(root, missing_path)] })
     }
     .boxed()
 }
@@ -122,21 +122,23 @@ fn build_covered(
 ) -> Result<Option<Built>, TransferError> {
     let unreadable = |source| TransferError::Manifest { op: "compare a version with a copy", source };
     let mut tree = TreeBuilder::new(|_, bytes| put(bytes));
-    let mut present = walk(base, blocks.getter());
+    let mut base_entries = walk(base, blocks.getter());
     for entry in walk(root, blocks.getter()) {
         let (path, mut entry) = entry.map_err(unreadable)?;
         if let Entry::File(file) = &mut entry {
             // Both manifests are walked in path order, so advance `base` to this path.
-            let in_base = loop {
-                let Some((base_path, in_base)) = present.next().transpose().map_err(unreadable)? else { break None };
+            let base_entry = loop {
+                let Some((base_path, base_entry)) = base_entries.next().transpose().map_err(unreadable)? else {
+                    break None;
+                };
                 match base_path.cmp(&path) {
                     Ordering::Less => {}
-                    Ordering::Equal => break Some(in_base),
+                    Ordering::Equal => break Some(base_entry),
                     Ordering::Greater => break None,
                 }
             };
-            match in_base {
-                Some(Entry::File(in_base)) if is_same(file, &in_base) => file.digest = in_base.digest,
+            match base_entry {
+                Some(Entry::File(base_entry)) if is_same(file, &base_entry) => file.digest = base_entry.digest,
                 _ => return Ok(None),
             }
         }

@@ -116,17 +116,17 @@ impl Index {
         };
         if let Some(base) = base {
             // The callback of `diff` cannot return an error, so it stores the error here and stops the comparison.
-            let mut pushed = Ok(());
+            let mut push_result = Ok(());
             let mut compare = |Difference { path, change }| {
-                pushed = match change {
+                push_result = match change {
                     Change::Added(entry) => push(path, entry),
                     Change::Changed { before, after, .. } if differs(&before, &after) => push(path, after),
                     _ => Ok(()),
                 };
-                if pushed.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+                if push_result.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
             };
             let _ = diff(base, root, &self.blocks.getter(), &mut compare).map_err(unreadable)?;
-            pushed?;
+            push_result?;
         } else {
             for entry in walk(root, self.blocks.getter()) {
                 let (path, entry) = entry.map_err(unreadable)?;

@@ -133,18 +133,18 @@ impl Keeper {
     /// Saves the copy's file at `path` in the area of kept files, if a kept version needs it and its `replacement` has
     /// other contents.
     ///
-    /// The file's digest is taken from `recorded` if that record `is_trusted` and the file has not changed since.
+    /// The file's digest is taken from `record` if that `is_trusted` and the file has not changed since.
     /// Otherwise the file is read.
     pub(crate) async fn set_aside(
         &self,
         copy: &dyn StorageBackend,
         path: &RelativePath,
-        (recorded, is_trusted): (Option<DoneFile>, bool),
+        (record, is_trusted): (Option<DoneFile>, bool),
         replacement: Option<Digest>,
         method: Method,
     ) -> Result<(), TransferError> {
         // Find the contents that kept versions need at this path. After many lookups, an index is used instead.
-        let mut needed = if self.lookups.fetch_add(self.roots.len(), Ordering::Relaxed) < MAX_LOOKUPS {
+        let mut needed_contents = if self.lookups.fetch_add(self.roots.len(), Ordering::Relaxed) < MAX_LOOKUPS {
             let index = self.index.clone();
             let roots = self.roots.clone();
             let path = path.clone();
@@ -153,40 +153,44 @@ impl Keeper {
             self.index_versions().await?;
             self.index.needed_at(path)?
         };
-        needed.digests.retain(|digest| Some(*digest) != replacement);
-        if needed.digests.is_empty() && needed.others.is_empty() {
+        needed_contents.digests.retain(|digest| Some(*digest) != replacement);
+        if needed_contents.digests.is_empty() && needed_contents.others.is_empty() {
             return Ok(());
         }
         // Find out what the copy has at the path. An intact record is preferred, because it may include the digest.
-        let Some(found) = file_at(copy, path).await? else { return Ok(()) };
-        let intact = recorded.as_ref().filter(|done| is_trusted && done.target_tag == found.tag);
-        let Entry::File(file) = *intact.map_or(&found.entry, |done| &done.entry) else { return Ok(()) };
+        let Some(current_file) = file_at(copy, path).await? else { return Ok(()) };
+        let intact_record = record.as_ref().filter(|done| is_trusted && done.target_tag == current_file.tag);
+        let Entry::File(file) = *intact_record.map_or(&current_file.entry, |done| &done.entry) else { return Ok(()) };
         // Save the file for the versions that know it only by its path, size and time.
         let undigested = Wanted::at(path, File { digest: None, ..file });
-        if needed.others.contains(&undigested.key) && !self.is_foreign(copy, &found, recorded.as_ref()).await? {
+        if needed_contents.others.contains(&undigested.key)
+            && !self.is_foreign(copy, &current_file, record.as_ref()).await?
+        {
             let _lock = self.lock(undigested.key).await;
             // The copy may by now have other contents with the same size and time. They must not replace the contents
             // that the area already has.
-            let stored = file_at(&*self.area.backend, &undigested.name()).await?;
-            if stored.is_none_or(|stored| stored.entry.totals().bytes != file.size) {
-                self.area.store(copy, &found, undigested, Method::Copy).await?;
+            let saved_file = file_at(&*self.area.backend, &undigested.name()).await?;
+            if saved_file.is_none_or(|saved_file| saved_file.entry.totals().bytes != file.size) {
+                self.area.store(copy, &current_file, undigested, Method::Copy).await?;
             }
         }
-        if needed.digests.is_empty() {
+        if needed_contents.digests.is_empty() {
             return Ok(());
         }
         // Save the file for the versions that know it by its digest.
         let digest = match file.digest {
             Some(digest) => digest,
-            None => match read_or_blame_file(copy, path, Vec::new, || self.area.digest(copy, &found)).await {
+            None => match read_or_blame_file(copy, path, Vec::new, || self.area.digest(copy, &current_file)).await {
                 // An unreadable file is not saved, because the pass must be able to replace a damaged file.
                 Err(TransferError::Unreadable { .. }) => return Ok(()),
                 digest => digest?,
             },
         };
         let _lock = self.lock(digest).await;
-        if needed.digests.contains(&digest) && !self.index.is_stored(digest)? {
-            self.area.store(copy, &found, Wanted::at(path, File { digest: Some(digest), ..file }), method).await?;
+        if needed_contents.digests.contains(&digest) && !self.index.is_stored(digest)? {
+            self.area
+                .store(copy, &current_file, Wanted::at(path, File { digest: Some(digest), ..file }), method)
+                .await?;
             self.index.set_stored(digest)?;
         }
         Ok(())
@@ -235,27 +239,27 @@ impl Keeper {
     }
 
     /// Goes through the files of `root` that `base` lacks or that `differs` selects, and returns the path of the first
-    /// for which `has` is false.
+    /// for which `is_present` is false.
     pub(super) async fn first_missing_of<'a>(
         &self,
         (root, base): (Root, Root),
         differs: fn(&Entry, &Entry) -> bool,
-        has: impl Fn(Listed, Wanted) -> BoxFuture<'a, Result<bool, TransferError>>,
+        is_present: impl Fn(Listed, Wanted) -> BoxFuture<'a, Result<bool, TransferError>>,
     ) -> Result<Option<String>, TransferError> {
         let index = self.index.clone();
         let differences = blocking(move || index.differences(root, base, differs)).await?;
         let mut page = differences.page(None)?;
-        while let Some(last) = page.last() {
+        while let Some(last_row) = page.last() {
             let check = |row: &Listed| match Wanted::of(row) {
-                Some(wanted) => has(row.clone(), wanted),
+                Some(wanted) => is_present(row.clone(), wanted),
                 None => std::future::ready(Ok(false)).boxed(),
             };
             let checks: Vec<_> = page.iter().map(check).collect();
             let answers = stream::iter(checks).buffered(CONCURRENT_FILES).try_collect::<Vec<bool>>().boxed();
-            if let Some(at) = answers.await?.iter().position(|has| !has) {
-                return Ok(Some(page[at].path.to_string()));
+            if let Some(position) = answers.await?.iter().position(|is_present| !is_present) {
+                return Ok(Some(page[position].path.to_string()));
             }
-            page = differences.page(Some(&last.path))?;
+            page = differences.page(Some(&last_row.path))?;
         }
         Ok(None)
     }
@@ -263,29 +267,30 @@ impl Keeper {
     /// Checks which kept versions are still complete, and measures the area of kept files.
     ///
     /// Only the files in which a version differs from `base`, the copy's manifest, are checked. The area's files are
-    /// read if `reads` is set, and otherwise only looked up in its listing `stored`.
+    /// read if `reads_files` is set, and otherwise only looked up in `area_listing`.
     pub(crate) async fn inventory(
         &self,
         copy: &dyn StorageBackend,
-        stored: &Listing,
+        area_listing: &Listing,
         base: Root,
-        reads: bool,
+        reads_files: bool,
     ) -> Result<Inventory, TransferError> {
-        let has = |row: Listed, wanted: Wanted| {
+        let is_present = |row: Listed, wanted: Wanted| {
             async move {
                 let _lock = self.lock(wanted.key).await;
-                let is_listed = stored.get(&wanted.name())?.is_some_and(|there| there.size() == row.size());
+                let is_listed =
+                    area_listing.get(&wanted.name())?.is_some_and(|saved_row| saved_row.size() == row.size());
                 // If the area lacks the file, look in the copy too. After an incomplete pass, the copy may still have
                 // files that its manifest leaves out.
-                Ok((is_listed && (!reads || self.has_verified(wanted).await?))
+                Ok((is_listed && (!reads_files || self.has_verified(wanted).await?))
                     || self.area.verified(copy, &row.path, &wanted.file).await?.is_some())
             }
             .boxed()
         };
         let mut versions = Vec::new();
         for root in &self.roots {
-            versions.push((*root, self.first_missing(*root, base, has).await?));
+            versions.push((*root, self.first_missing(*root, base, is_present).await?));
         }
-        Ok(Inventory { bytes: stored.sums()?.bytes, versions })
+        Ok(Inventory { bytes: area_listing.sums()?.bytes, versions })
     }
 }

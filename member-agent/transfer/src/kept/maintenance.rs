@@ -52,13 +52,13 @@ pub fn maintain<'a>(
 /// Removes the area's files that no kept version has. A needed file stays even if the copy should have it too, because
 /// nobody has verified the copy's file.
 async fn collect_garbage(keeper: &Keeper) -> Result<(), TransferError> {
-    let stored = keeper.list().await?;
+    let area_listing = keeper.list().await?;
     let area = &keeper.area.backend;
-    let mut page = stored.page(None)?;
-    while let Some(last) = page.last().map(|row| row.path.clone()) {
+    let mut page = area_listing.page(None)?;
+    while let Some(last_path) = page.last().map(|row| row.path.clone()) {
         keeper.index_versions().await?;
         let index = keeper.index.clone();
-        let unneeded = blocking(move || {
+        let unneeded_names = blocking(move || {
             let mut names = Vec::new();
             for digest in page.iter().filter_map(|row| row.path.as_str().parse().ok()) {
                 names.extend((!index.is_needed(digest)?).then(|| name_of(digest)));
@@ -66,10 +66,10 @@ async fn collect_garbage(keeper: &Keeper) -> Result<(), TransferError> {
             Ok(names)
         })
         .await?;
-        let removals: Vec<_> = unneeded.iter().map(|name| area.remove(name)).collect();
-        let removed = stream::iter(removals).buffer_unordered(CONCURRENT_FILES).try_collect::<()>().boxed();
-        removed.await?;
-        page = stored.page(Some(&last))?;
+        let removals: Vec<_> = unneeded_names.iter().map(|name| area.remove(name)).collect();
+        let remove_all = stream::iter(removals).buffer_unordered(CONCURRENT_FILES).try_collect::<()>().boxed();
+        remove_all.await?;
+        page = area_listing.page(Some(&last_path))?;
     }
     area.remove_leftovers().await
 }

@@ -145,14 +145,15 @@ impl KeptVersion {
     /// Looks a path up in the version's manifest, fetching missing blocks as they are needed. The result is cached.
     async fn entry(&self, path: &RelativePath) -> Result<Entry, TransferError> {
         let look_up = async {
-            let mut fetched = None;
+            let mut last_fetched_block = None;
             loop {
                 let root = self.root;
-                let at = path.clone();
+                let owned_path = path.clone();
                 let get = self.blocks.getter();
-                match blocking(move || Ok(lookup(root, &at, &get))).await? {
+                match blocking(move || Ok(lookup(root, &owned_path, &get))).await? {
                     // A block that is still missing after it was fetched is an error, which ends the loop.
-                    Err(ReadError::Missing { block }) if fetched.replace(block) != Some(block) => {
+                    Err(ReadError::Missing { block }) if last_fetched_block != Some(block) => {
+                        last_fetched_block = Some(block);
                         self.fetcher.block(block).await?;
                     }
                     item => {
@@ -178,17 +179,17 @@ impl KeptVersion {
         let file = self.file(path).await?;
         let has_size = |found: &Found| found.entry.totals().bytes == file.size;
         // Look at the copy before the area. A concurrent pass saves a file in the area before it replaces it.
-        let in_copy = file_at(&*self.copy, path).await;
+        let copy_lookup = file_at(&*self.copy, path).await;
         if let Some(found) = file_at(&*self.area, &Wanted::at(path, file).name()).await?.filter(has_size)
             && (!self.is_damaged || self.has_contents(&*self.area, &found, &file).await?)
         {
             return Ok((self.area.clone(), found));
         }
-        let found = in_copy?.filter(has_size).ok_or_else(|| self.lost(path))?;
+        let found = copy_lookup?.filter(has_size).ok_or_else(|| self.lost(path))?;
         // The copy's file is trusted by its size and time, unless the copy is damaged. Otherwise it is checked.
         let stored_time = self.copy.capabilities().stored_time(file.mtime_ns);
-        let has_time = matches!(found.entry, Entry::File(there) if there.mtime_ns == stored_time);
-        if (has_time && !self.is_damaged) || self.has_contents(&*self.copy, &found, &file).await? {
+        let has_same_time = matches!(found.entry, Entry::File(stored_file) if stored_file.mtime_ns == stored_time);
+        if (has_same_time && !self.is_damaged) || self.has_contents(&*self.copy, &found, &file).await? {
             return Ok((self.copy.clone(), found));
         }
         Err(self.lost(path))

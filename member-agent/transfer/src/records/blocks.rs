@@ -219,14 +219,15 @@ impl BlockStore {
         // The result is not needed: visiting the blocks marks them as recently used, which protects them below.
         self.reachable(roots, Instant::now(), |hash| self.get_and_keep(hash));
         let unused_since = clock::for_deletions() - unused_for - TOUCH_INTERVAL;
-        let mut unused = Vec::new();
-        let found = self.database.for_each(|hash, used| unused.extend((used <= unused_since).then_some(hash)));
+        let mut unused_blocks = Vec::new();
+        let scan_result =
+            self.database.for_each(|hash, last_used| unused_blocks.extend((last_used <= unused_since).then_some(hash)));
         let remove = |hashes: &[BlockHash]| {
             let _deleting = self.deleting.write().ignore_poison();
             self.database.remove(hashes, unused_since)
         };
-        let removed = found.and_then(|()| unused.chunks(DELETED_AT_ONCE).map(remove).sum());
-        removed.map_err(|source| failed("delete unused blocks", self.directory(), source))
+        let removed_count = scan_result.and_then(|()| unused_blocks.chunks(DELETED_AT_ONCE).map(remove).sum());
+        removed_count.map_err(|source| failed("delete unused blocks", self.directory(), source))
     }
 
     /// Stores a block under its hash and returns it. Many blocks are stored much faster [in batches](Self::in_batches).
@@ -267,17 +268,17 @@ struct Visited {
 
 /// Finds all blocks of the versions with these roots.
 fn visit(roots: &[Root], get: impl Fn(&BlockHash) -> Option<Bytes>) -> Visited {
-    let mut found = HashSet::new();
+    let mut visited_blocks = HashSet::new();
     let mut is_whole = true;
     let mut unvisited: Vec<BlockHash> = roots.iter().map(|root| root.block()).collect();
     while let Some(hash) = unvisited.pop() {
-        if found.insert(hash) {
+        if visited_blocks.insert(hash) {
             let node = get(&hash).and_then(|bytes| decode(&bytes).ok());
             is_whole &= node.is_some();
             unvisited.extend(node.iter().flat_map(|node| node.below()));
         }
     }
-    Visited { blocks: found, is_whole }
+    Visited { blocks: visited_blocks, is_whole }
 }
 
 /// Whether a file was last modified more than `age` ago. False if its time cannot be read.

@@ -203,45 +203,48 @@ pub(crate) async fn write(
     let entry =
         Entry { backend: &*backend, name: format!("{}/{series}/{}", directory(&key(&claim.path)), update.number) };
     let mut object = Object::default();
-    let mut bytes = 0;
-    let mut parts = 0;
+    let mut object_bytes = 0;
+    let mut part_count = 0;
     // Find the blocks that earlier entries lack. The new manifests and the previously written one are walked level by
     // level, descending only into the blocks that differ.
-    let mut known: HashSet<BlockHash> = update.written_roots.iter().map(|root| root.block()).collect();
-    let mut old = Vec::from_iter(update.written_roots.first().map(|root| root.block()));
-    let mut new: Vec<BlockHash> = update.roots.iter().map(|root| root.block()).collect();
-    while !new.is_empty() {
+    let mut stored_blocks: HashSet<BlockHash> = update.written_roots.iter().map(|root| root.block()).collect();
+    let mut old_level = Vec::from_iter(update.written_roots.first().map(|root| root.block()));
+    let mut new_level: Vec<BlockHash> = update.roots.iter().map(|root| root.block()).collect();
+    while !new_level.is_empty() {
         // Add the unknown blocks of this level to the object, and write it as a part whenever it is full.
-        let mut next = Vec::new();
-        for hash in new {
-            if !known.insert(hash) {
+        let mut next_level = Vec::new();
+        for hash in new_level {
+            if !stored_blocks.insert(hash) {
                 continue;
             }
             let block = fetch(hash).await?;
             let node = decode(&block).map_err(|error| TransferError::Build { why: error.to_string() })?;
-            next.extend(node.below());
-            bytes += block.len() + size_of::<u32>();
+            next_level.extend(node.below());
+            object_bytes += block.len() + size_of::<u32>();
             object.blocks.push(block);
-            if bytes >= PART_BYTES {
-                entry.put(Some(parts), &std::mem::take(&mut object)).await?;
-                bytes = 0;
-                parts += 1;
+            if object_bytes >= PART_BYTES {
+                entry.put(Some(part_count), &std::mem::take(&mut object)).await?;
+                object_bytes = 0;
+                part_count += 1;
             }
         }
         // Descend one level in the previous manifest. If one of its blocks is gone from this machine, the entry only
         // becomes larger than necessary.
         let get = blocks.getter();
-        let children =
-            move || Ok(old.iter().filter_map(|hash| decode(&get(hash)?).ok()).flat_map(|node| node.below()).collect());
-        old = blocking(children).await?;
+        let children = move || {
+            Ok(old_level.iter().filter_map(|hash| decode(&get(hash)?).ok()).flat_map(|node| node.below()).collect())
+        };
+        old_level = blocking(children).await?;
         // All of these old blocks are already stored. Descend further only into those that the new level lacks.
-        let shared: HashSet<&BlockHash> = next.iter().collect();
-        old.retain(|hash| known.insert(*hash) && !shared.contains(hash));
-        new = next;
+        let next_level_hashes: HashSet<&BlockHash> = next_level.iter().collect();
+        old_level.retain(|hash| stored_blocks.insert(*hash) && !next_level_hashes.contains(hash));
+        new_level = next_level;
     }
     // The main object has the text and the remaining blocks. It is written last, which completes the entry.
-    let head = Object { text: update.text.clone(), parts, ..object };
-    if let Some(why) = head.excess().or_else(|| (parts > MAX_PARTS).then(|| format!("it has over {MAX_PARTS} parts"))) {
+    let head = Object { text: update.text.clone(), parts: part_count, ..object };
+    if let Some(why) =
+        head.excess().or_else(|| (part_count > MAX_PARTS).then(|| format!("it has over {MAX_PARTS} parts")))
+    {
         return Err(TransferError::Build { why: format!("the description is too large: {why}") });
     }
     entry.put(None, &head).await

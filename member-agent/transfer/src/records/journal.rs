@@ -318,7 +318,7 @@ impl Journal {
 
     /// Records finished files and parts in one commit. The changes to those files are added to the counts that
     /// `operation` has yet to report.
-    pub(crate) fn record_for(&self, job: &str, operation: &str, done: &[Done]) -> Result<(), TransferError> {
+    pub(crate) fn record_for(&self, job: &str, operation: &str, records: &[Done]) -> Result<(), TransferError> {
         self.with("record progress", |connection| {
             let transaction = connection.transaction()?;
             // Prepare the statements that delete the upload, parts and intent of each finished file. Most copies of
@@ -335,15 +335,15 @@ impl Journal {
             let mut has_losses = transaction.prepare_cached("SELECT 1 FROM losses WHERE job = ?1")?.exists([job])?;
             let mut work = Changes::default();
             // Write a row for each file or part, and sum up the work.
-            for done in done {
-                if let Done::Handled(file, outcome) = done {
+            for record in records {
+                if let Done::Handled(file, outcome) = record {
                     has_losses |= outcome.loss.is_some();
                     if has_losses {
                         outcomes::store_loss(&transaction, job, &file.path, outcome)?;
                     }
                     work.add_work(&outcome.work);
                 }
-                match done {
+                match record {
                     Done::File(file) | Done::Handled(file, _) => {
                         let (kind, size, mtime, mode, target) = columns(&file.entry);
                         let digest = file.entry.digest().map(|digest| digest.as_bytes().to_vec());

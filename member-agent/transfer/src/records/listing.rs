@@ -254,20 +254,20 @@ impl Listing {
     }
 
     /// Lists the mounts for a scan, with any metadata that the stores list. Once a page brings the number of files to
-    /// `most`, it stops and returns the totals so far.
+    /// `max_files`, it stops and returns the totals so far.
     pub(crate) async fn to_scan_up_to(
         file: &Path,
         mounts: &[OpenMount],
-        most: Option<u64>,
+        max_files: Option<u64>,
     ) -> Result<ControlFlow<Totals, Self>, TransferError> {
         let listing = Self { takes_metadata: true, ..Self::create(file)? };
         let files = AtomicU64::new(0);
-        let count = |_: &Self, rows: Vec<Listed>| {
-            let more = rows.iter().filter(|row| !row.entry.is_directory()).count() as u64;
-            let all = files.fetch_add(more, Ordering::Relaxed) + more;
-            if most.is_some_and(|most| all >= most) { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+        let count_files = |_: &Self, rows: Vec<Listed>| {
+            let in_page = rows.iter().filter(|row| !row.entry.is_directory()).count() as u64;
+            let total = files.fetch_add(in_page, Ordering::Relaxed) + in_page;
+            if max_files.is_some_and(|max| total >= max) { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         };
-        if Box::pin(listing.receive_all(mounts, None, &count)).await?.is_break() {
+        if Box::pin(listing.receive_all(mounts, None, &count_files)).await?.is_break() {
             return listing.sums().map(ControlFlow::Break);
         }
         blocking(move || listing.make_tree().map(|()| ControlFlow::Continue(listing))).await
@@ -343,13 +343,13 @@ impl Listing {
         detail: Option<Detail>,
         on_page: OnPage<'_>,
     ) -> Result<ControlFlow<()>, TransferError> {
-        for (number, mount) in mounts.iter().enumerate() {
+        for (mount_index, mount) in mounts.iter().enumerate() {
             // Add the directory at which the backend is mounted.
             if !mount.path.is_root() {
                 let mode = mount.backend.directory_mode(&RelativePath::root()).await?.unwrap_or(DIRECTORY_MODE);
-                let own =
+                let top =
                     Found { path: RelativePath::root(), entry: Entry::Directory { mode }, tag: Tag(String::new()) };
-                self.clone().store(mount, number, vec![own]).await?;
+                self.clone().store(mount, mount_index, vec![top]).await?;
             }
             let (sender, receiver) = mpsc::channel(LISTING_QUEUE);
             let list = match Objects::behind(&*mount.backend) {
@@ -358,7 +358,7 @@ impl Listing {
                 }
                 _ => mount.backend.list(detail.unwrap_or_else(|| mount.backend.source_detail()), sender),
             };
-            let receive = pin!(self.receive(mount, number, receiver, on_page));
+            let receive = pin!(self.receive(mount, mount_index, receiver, on_page));
             // Run the listing and the storing of its entries concurrently, whichever ends first.
             let received = match select(list, receive).await {
                 Either::Left((listed, receive)) => listed.map(|()| receive)?.await?,
@@ -374,7 +374,7 @@ impl Listing {
         Ok(ControlFlow::Continue(()))
     }
 
-    /// Stores the entries that arrive on `found` as those of the mount with the index `number`, a page at a time.
+    /// Stores the entries that arrive on `entries` as those of the mount with the index `number`, a page at a time.
     ///
     /// Each page is passed to `on_page`, unless the mount has less than one page in all. Returns `Break` if `on_page`
     /// stops the listing.
@@ -382,12 +382,12 @@ impl Listing {
         &self,
         mount: &OpenMount,
         number: usize,
-        mut found: mpsc::Receiver<Found>,
+        mut entries: mpsc::Receiver<Found>,
         on_page: OnPage<'_>,
     ) -> Result<ControlFlow<()>, TransferError> {
         let mut batch = Vec::new();
         let mut has_pages = false;
-        while found.recv_many(&mut batch, LISTING_QUEUE).await > 0 {
+        while entries.recv_many(&mut batch, LISTING_QUEUE).await > 0 {
             if batch.len() >= PAGE {
                 has_pages = true;
                 let rows = self.clone().store(mount, number, std::mem::take(&mut batch)).await?;
@@ -396,8 +396,8 @@ impl Listing {
                 }
             }
         }
-        let rest = self.clone().store(mount, number, batch).await?;
-        Ok(if has_pages { on_page(self, rest) } else { ControlFlow::Continue(()) })
+        let last_page = self.clone().store(mount, number, batch).await?;
+        Ok(if has_pages { on_page(self, last_page) } else { ControlFlow::Continue(()) })
     }
 
     /// Stores a batch of entries of the mount with the index `number`, and reports the files that its backend has
@@ -618,19 +618,19 @@ fn insert(connection: &mut Connection, rows: &[Listed], has_raw_keys: bool) -> r
             let (kind, size, mtime, mode, target) = columns(&row.entry);
             let key = row.path.sort_key();
             let path = row.path.as_str();
-            let written =
+            let inserted =
                 statement.execute(params![key, path, kind, size, mtime, mode, target, row.tag.0, row.mount as i64])?;
-            if written == 0 {
-                let old = existing.query_row([&key], listed)?;
-                match (old.entry.is_directory(), kind == DIRECTORY) {
+            if inserted == 0 {
+                let old_row = existing.query_row([&key], listed)?;
+                match (old_row.entry.is_directory(), kind == DIRECTORY) {
                     (true, true) => {}
-                    _ if old.mount != row.mount => return Ok(Some(row.path.to_string())),
+                    _ if old_row.mount != row.mount => return Ok(Some(row.path.to_string())),
                     // The file was listed twice, because it was replaced during the listing.
                     (false, false) => {}
                     // A file and a directory have the same name, and the directory wins.
                     (true, false) => record_shadowed(&transaction, row, has_raw_keys)?,
                     (false, true) => {
-                        record_shadowed(&transaction, &old, has_raw_keys)?;
+                        record_shadowed(&transaction, &old_row, has_raw_keys)?;
                         put_row(&transaction, row)?;
                     }
                 }

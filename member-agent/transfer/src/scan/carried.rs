@@ -39,14 +39,14 @@ impl Carrier<'_> {
         copied: Option<&Copied>,
     ) -> Result<Digests, TransferError> {
         let mut previous = previous.map(Rows::of);
-        self.build(|row, known| {
-            let before = previous.as_mut().and_then(|rows| rows.seek(&row.path).ok()?);
-            if before.is_some_and(|before| before.tag == row.tag) {
+        self.build(|row, known_entry| {
+            let previous_row = previous.as_mut().and_then(|rows| rows.seek(&row.path).ok()?);
+            if previous_row.is_some_and(|previous_row| previous_row.tag == row.tag) {
                 return Ok(true);
             }
             // The tag is new since the last scan. If a sync has recorded the file, that record decides. Otherwise the
             // digest is kept only if the tag confirms the file's modification time.
-            let is_as_copied = copied.map(|copied| copied.confirms(row, known.digest())).transpose()?.flatten();
+            let is_as_copied = copied.map(|copied| copied.confirms(row, known_entry.digest())).transpose()?.flatten();
             Ok(is_as_copied.unwrap_or_else(|| matches!(&row.entry, Entry::File(file) if row.tag.confirms_time(file))))
         })
     }
@@ -66,48 +66,51 @@ impl Carrier<'_> {
         mut is_unchanged: impl FnMut(&Listed, &Entry) -> Result<bool, TransferError>,
     ) -> Result<Digests, TransferError> {
         // If a block cannot be read, the remaining files get no digests, and are counted as such.
-        let mut known = walk(self.known.root, self.blocks.getter()).map_while(Result::ok).peekable();
-        let mut missing = 0;
+        let mut known_entries = walk(self.known.root, self.blocks.getter()).map_while(Result::ok).peekable();
+        let mut missing_digests = 0;
         let built = self.listing.build(self.blocks, |row| {
-            while known.next_if(|(path, _)| *path < row.path).is_some() {}
-            let entry = match known.next_if(|(path, _)| *path == row.path) {
-                Some((_, before)) if can_complete(&before, &row) && is_unchanged(&row, &before)? => before,
+            while known_entries.next_if(|(path, _)| *path < row.path).is_some() {}
+            let entry = match known_entries.next_if(|(path, _)| *path == row.path) {
+                Some((_, known_entry)) if can_complete(&known_entry, &row) && is_unchanged(&row, &known_entry)? => {
+                    known_entry
+                }
                 _ => row.entry,
             };
-            missing += u64::from(lacks_digest(&entry));
+            missing_digests += u64::from(lacks_digest(&entry));
             Ok(entry)
         })?;
-        Ok(Digests { root: built.root, missing })
+        Ok(Digests { root: built.root, missing: missing_digests })
     }
 
     /// Updates the manifest of known digests at the changed paths only. Returns `None` if it must be built from the
     /// whole listing instead, for example because too many paths have changed.
-    fn patch(&self, found: Manifests, totals: Totals) -> Result<Option<Digests>, TransferError> {
+    fn patch(&self, manifests: Manifests, totals: Totals) -> Result<Option<Digests>, TransferError> {
         let Some(changed) = self.listing.changed(MAX_CHANGES)? else { return Ok(None) };
         let mut paths: BTreeSet<RelativePath> = changed.into_iter().collect();
         let get = self.blocks.getter();
         // Add the files that earlier scans have read, because the hub may not have received those scans' reports.
-        let compared = diff(found.listed, found.root, &get, &mut |difference| {
+        let diff_result = diff(manifests.listed, manifests.root, &get, &mut |difference| {
             paths.insert(difference.path);
             if paths.len() > MAX_CHANGES { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         });
-        if compared != Ok(ControlFlow::Continue(())) {
+        if diff_result != Ok(ControlFlow::Continue(())) {
             return Ok(None);
         }
         // Make an edit for each path, and keep the count of files without digests up to date.
-        let mut missing = self.known.missing;
+        let mut missing_digests = self.known.missing;
         let mut edits = Vec::new();
         for path in paths {
-            let Ok(before) = lookup(self.known.root, &path, &get) else { return Ok(None) };
-            let before = before.map(|item| item.entry());
-            missing = missing.saturating_sub(u64::from(before.as_ref().is_some_and(lacks_digest)));
+            let Ok(known_entry) = lookup(self.known.root, &path, &get) else { return Ok(None) };
+            let known_entry = known_entry.map(|item| item.entry());
+            missing_digests = missing_digests.saturating_sub(u64::from(known_entry.as_ref().is_some_and(lacks_digest)));
             let row = self.listing.get(&path)?;
-            let entry = row.map(|row| before.filter(|before| can_complete(before, &row)).unwrap_or(row.entry));
-            missing = missing.saturating_add(u64::from(entry.as_ref().is_some_and(lacks_digest)));
+            let entry =
+                row.map(|row| known_entry.filter(|known_entry| can_complete(known_entry, &row)).unwrap_or(row.entry));
+            missing_digests = missing_digests.saturating_add(u64::from(entry.as_ref().is_some_and(lacks_digest)));
             edits.push((path, entry));
         }
         let built = self.blocks.patch(self.known.root, &edits).filter(|built| built.totals == totals);
-        Ok(built.map(|built| Digests { root: built.root, missing }))
+        Ok(built.map(|built| Digests { root: built.root, missing: missing_digests }))
     }
 }
 

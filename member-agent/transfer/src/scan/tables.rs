@@ -55,23 +55,26 @@ impl Scanner<'_> {
         if changed.is_empty() {
             return Ok(());
         }
-        let mut missing =
+        let mut missed_files =
             Missing { tables, changed, described: described.clone(), rows: Listing::create(&scratch.join("missing"))? };
         // The second listing may add commits. If it does, a third listing finds their data files.
         for (name, takes_commits) in [("second", true), ("third", false)] {
-            let fresh = self.list_tables(&scratch.join(name), described, &missing.changed).await?;
+            let later_listing = self.list_tables(&scratch.join(name), described, &missed_files.changed).await?;
             let has_commits;
-            (missing, has_commits) =
-                blocking(move || missing.add(&fresh, takes_commits).map(|added| (missing, added))).await?;
+            (missed_files, has_commits) = blocking(move || {
+                missed_files.add(&later_listing, takes_commits).map(|has_commits| (missed_files, has_commits))
+            })
+            .await?;
             if !has_commits {
                 break;
             }
         }
-        let added = self.describe_all(missing.rows, true).await?;
+        let is_partial = true;
+        let added_listing = self.describe_all(missed_files.rows, is_partial).await?;
         let described = described.clone();
         blocking(move || {
-            described.add_report_of(&added)?;
-            for_rows_below(&added, &[RelativePath::root()], |row| {
+            described.add_report_of(&added_listing)?;
+            for_rows_below(&added_listing, &[RelativePath::root()], |row| {
                 described.imply_above(&row.path)?;
                 described.put(&[row])
             })
@@ -107,10 +110,10 @@ struct Missing {
 impl Missing {
     /// Adds the missing data files of a later listing, and also its commits if `takes_commits` is set. Returns whether
     /// a commit was added.
-    fn add(&self, fresh: &Listing, takes_commits: bool) -> Result<bool, TransferError> {
+    fn add(&self, later_listing: &Listing, takes_commits: bool) -> Result<bool, TransferError> {
         let mut has_commits = false;
         let mut page = Vec::new();
-        for_rows_below(fresh, &self.changed, |row| {
+        for_rows_below(later_listing, &self.changed, |row| {
             if self.described.get(&row.path)?.is_some() {
                 return Ok(());
             }

@@ -56,11 +56,12 @@ impl Object {
         let mut object = Self { text: line()?.to_owned(), parts, blocks: Vec::new() };
         let mut rest = lines.next().ok_or(MALFORMED)?;
         while !rest.is_empty() {
-            let (length, after) = rest.split_first_chunk::<4>().ok_or(MALFORMED)?;
-            let (block, after) = after.split_at_checked(u32::from_be_bytes(*length) as usize).ok_or(MALFORMED)?;
+            let (length, remainder) = rest.split_first_chunk::<4>().ok_or(MALFORMED)?;
+            let (block, remainder) =
+                remainder.split_at_checked(u32::from_be_bytes(*length) as usize).ok_or(MALFORMED)?;
             decode(block).map_err(|error| format!("has an invalid manifest block: {error}"))?;
             object.blocks.push(data.slice_ref(block));
-            rest = after;
+            rest = remainder;
         }
         object.excess().map_or(Ok(object), |why| Err(format!("is too large: {why}")))
     }

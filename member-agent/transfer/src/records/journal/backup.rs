@@ -91,23 +91,23 @@ impl Journal {
         })
     }
 
-    /// Reads the next part of a backup: the job's rows of `table` after the key `after`, as lines of JSON.
+    /// Reads the next part of a backup: the job's rows of `table` after `after_key`, as lines of JSON.
     ///
     /// Returns the lines and the last row's key. Both are empty when no rows are left.
-    fn part(&self, job: &str, table: (&str, &str), after: &[u8]) -> Result<(String, Vec<u8>), TransferError> {
+    fn part(&self, job: &str, table: (&str, &str), after_key: &[u8]) -> Result<(String, Vec<u8>), TransferError> {
         self.with("read progress", |connection| {
             let mut statement = connection.prepare_cached(&(select(table) + " AND key > ?2 ORDER BY key LIMIT ?3"))?;
-            let mut rows = statement.query(params![job, after, MAX_ROWS])?;
+            let mut rows = statement.query(params![job, after_key, MAX_ROWS])?;
             let mut lines = String::new();
-            let mut last = Vec::new();
+            let mut last_key = Vec::new();
             while let Some(row) = rows.next()? {
-                last = row.get(0)?;
+                last_key = row.get(0)?;
                 lines.extend([row.get_ref(1)?.as_str()?, "\n"]);
-                if ends_part(&last) {
+                if ends_part(&last_key) {
                     break;
                 }
             }
-            Ok((lines, last))
+            Ok((lines, last_key))
         })
     }
 
@@ -175,16 +175,16 @@ impl Journal {
         place: &Location,
     ) -> Result<(), TransferError> {
         let backend = place.open_in_place()?;
-        let mut stored = HashSet::new();
+        let mut stored_names = HashSet::new();
         for_each_file(place, |found| {
-            stored.insert(found.path.to_string());
+            stored_names.insert(found.path.to_string());
             true
         })
         .await?;
         // Names a part by its hash, writes it unless it is stored already, and lists it in the head.
-        let mut add = async |lines: String| {
+        let mut add_part = async |lines: String| {
             let name = Digest::of(lines.as_bytes()).to_string();
-            if !stored.contains(&name) {
+            if !stored_names.contains(&name) {
                 put(&*backend, &name, lines).await?;
             }
             head.parts.push(name);
@@ -193,25 +193,25 @@ impl Journal {
         // The tables are read in the reverse of the order in which a file passes through them, so that a file which is
         // finished meanwhile appears in at least one.
         if !uploads.is_empty() {
-            add(uploads).await?;
+            add_part(uploads).await?;
         }
         for &table in tables.iter().rev() {
-            let mut after = Vec::new();
+            let mut cursor = Vec::new();
             loop {
                 let journal = self.clone();
                 let job = job.to_owned();
-                let (lines, last) = blocking(move || journal.part(&job, table, &after)).await?;
+                let (lines, last_key) = blocking(move || journal.part(&job, table, &cursor)).await?;
                 if lines.is_empty() {
                     break;
                 }
-                add(lines).await?;
-                after = last;
+                add_part(lines).await?;
+                cursor = last_key;
             }
         }
         // Writing the head makes the new backup current. Then remove the parts that it does not list.
         put(&*backend, HEAD, serde_json::to_string(&head).map_err(invalid)?).await?;
-        let needed: HashSet<&str> = head.parts.iter().map(String::as_str).chain([HEAD]).collect();
-        for name in stored.iter().filter(|name| !needed.contains(name.as_str())) {
+        let needed_names: HashSet<&str> = head.parts.iter().map(String::as_str).chain([HEAD]).collect();
+        for name in stored_names.iter().filter(|name| !needed_names.contains(name.as_str())) {
             match backend.remove(&RelativePath::parse(name).map_err(invalid)?).await {
                 // The credentials do not allow deleting. The new backup is complete, so the old parts can stay.
                 Err(TransferError::Denied { .. }) => break,

@@ -12,16 +12,20 @@ impl Journal {
     /// Each comes with the Storage directory that also stores the claim, or with an empty string if none does.
     pub(crate) fn claims_around(&self, place: &str) -> Result<Vec<(String, Claim)>, TransferError> {
         let place = place.trim_end_matches('/');
-        let above: Vec<&str> = place.match_indices('/').map(|(end, _)| &place[..end]).chain([place]).collect();
+        let enclosing_places: Vec<&str> =
+            place.match_indices('/').map(|(end, _)| &place[..end]).chain([place]).collect();
         // `0` is the character after `/`, so the range covers exactly the paths below the place.
         let sql = "SELECT kept_in, claim FROM claims WHERE place IN (SELECT value FROM json_each(?1))
                    UNION ALL SELECT kept_in, claim FROM claims WHERE place > ?2 || '/' AND place < ?2 || '0'";
         let rows: Vec<(String, String)> = self.with("read claims", |connection| {
             let mut statement = connection.prepare_cached(sql)?;
-            let above = serde_json::json!(above).to_string();
-            statement.query_map(params![above, place], |row| Ok((row.get(0)?, row.get(1)?)))?.collect()
+            let enclosing_places = serde_json::json!(enclosing_places).to_string();
+            statement.query_map(params![enclosing_places, place], |row| Ok((row.get(0)?, row.get(1)?)))?.collect()
         })?;
-        Ok(rows.into_iter().filter_map(|(kept_in, json)| Some((kept_in, serde_json::from_str(&json).ok()?))).collect())
+        Ok(rows
+            .into_iter()
+            .filter_map(|(claim_directory, json)| Some((claim_directory, serde_json::from_str(&json).ok()?)))
+            .collect())
     }
 
     /// Records which copy owns the location `place`. `kept_in` is the Storage directory that also stores the claim, or

@@ -51,10 +51,12 @@ impl Journal {
     ) -> Result<(), TransferError> {
         self.with("forget intents", |connection| {
             let transaction = connection.transaction()?;
-            let next = "SELECT key FROM intents WHERE job = ?1 AND key > ?2 ORDER BY key LIMIT 1";
+            let next_key_sql = "SELECT key FROM intents WHERE job = ?1 AND key > ?2 ORDER BY key LIMIT 1";
             let mut key: Vec<u8> = Vec::new();
-            while let Some(found) = transaction.query_row(next, params![job, key], |row| row.get(0)).optional()? {
-                key = found;
+            while let Some(next_key) =
+                transaction.query_row(next_key_sql, params![job, key], |row| row.get(0)).optional()?
+            {
+                key = next_key;
                 // A key is its path with NUL in place of each slash.
                 let path = RelativePath::parse(&String::from_utf8_lossy(&key).replace('\0', "/"));
                 if !path.is_ok_and(|path| is_written(&path)) {

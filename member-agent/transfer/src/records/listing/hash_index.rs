@@ -66,12 +66,12 @@ impl HashIndex {
 
     /// Removes the entries that were not seen from the listing, which must not have changed since the index was built.
     pub(super) fn remove_unseen(&self, listing: &mut Connection) -> rusqlite::Result<()> {
-        let unseen = self.entries.iter().filter(|known| !known.is_seen.load(Ordering::Relaxed));
-        let mut unseen: Vec<_> = unseen.map(|known| known.position as usize).collect();
-        unseen.sort_unstable();
+        let unseen_entries = self.entries.iter().filter(|known| !known.is_seen.load(Ordering::Relaxed));
+        let mut unseen_positions: Vec<_> = unseen_entries.map(|known| known.position as usize).collect();
+        unseen_positions.sort_unstable();
         let transaction = listing.transaction()?;
         // The index has only positions, so the keys of each affected page are read before any of them is deleted.
-        for page in unseen.chunk_by(|one, other| one / PAGE == other / PAGE) {
+        for page in unseen_positions.chunk_by(|one, other| one / PAGE == other / PAGE) {
             let keys: Vec<Vec<u8>> = transaction
                 .prepare_cached("SELECT key FROM entries WHERE key >= ?1 ORDER BY key LIMIT ?2")?
                 .query_map(params![self.pages[page[0] / PAGE], PAGE as i64], |row| row.get(0))?

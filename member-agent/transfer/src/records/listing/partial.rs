@@ -91,21 +91,23 @@ impl Listing {
         prefixes: &[String],
     ) -> Result<Option<Self>, TransferError> {
         // Each prefix costs a request, while a full listing costs one for each page of entries.
-        let requests = prefixes.iter().filter(|prefix| !prefix.ends_with(EXACT)).count();
-        if requests > FEW_PREFIXES && !self.has_more_than((requests * PAGE) as u64)? {
+        let request_count = prefixes.iter().filter(|prefix| !prefix.ends_with(EXACT)).count();
+        if request_count > FEW_PREFIXES && !self.has_more_than((request_count * PAGE) as u64)? {
             return Ok(None);
         }
         let listing = Self { has_raw_keys: lists_raw_keys(mounts), ..Self::create(file)? };
-        for (number, mount) in mounts.iter().enumerate() {
-            let top = if mount.path.is_root() { String::new() } else { format!("{}/", mount.path) };
+        for (mount_index, mount) in mounts.iter().enumerate() {
+            let mount_prefix = if mount.path.is_root() { String::new() } else { format!("{}/", mount.path) };
             // A prefix that covers the whole mount calls for a full listing.
-            if prefixes.iter().any(|prefix| top.starts_with(start_of(prefix))) {
+            if prefixes.iter().any(|prefix| mount_prefix.starts_with(start_of(prefix))) {
                 return Ok(None);
             }
-            let below: Vec<&str> = prefixes.iter().filter_map(|prefix| prefix.strip_prefix(&top)).collect();
+            let prefixes_in_mount: Vec<&str> =
+                prefixes.iter().filter_map(|prefix| prefix.strip_prefix(&mount_prefix)).collect();
             let (sender, receiver) = mpsc::channel(LISTING_QUEUE);
-            let list = mount.backend.list_prefixes(&below, sender);
-            let (is_supported, _) = futures::try_join!(list, listing.receive(mount, number, receiver, IGNORE_PAGES))?;
+            let list = mount.backend.list_prefixes(&prefixes_in_mount, sender);
+            let (is_supported, _) =
+                futures::try_join!(list, listing.receive(mount, mount_index, receiver, IGNORE_PAGES))?;
             if !is_supported {
                 return Ok(None);
             }
@@ -113,14 +115,14 @@ impl Listing {
         blocking(move || listing.make_tree().map(|()| Some(listing))).await
     }
 
-    /// Replaces the entries and the report's rows under `prefixes` with those of `fresh`.
+    /// Replaces the entries and the report's rows under `prefixes` with those of `fresh_listing`.
     ///
     /// Returns `false` if a full listing is needed instead: a file and a directory have one name, a folder above a
     /// prefix is gone, or a mount has nothing left. In the last case the listing has already been changed.
     pub(crate) fn replace_prefixes(
         &self,
         prefixes: &[String],
-        fresh: &Self,
+        fresh_listing: &Self,
         mounts: &[OpenMount],
     ) -> Result<bool, TransferError> {
         let is_folder = |row: &Listed| mounts.get(row.mount).is_some_and(|mount| mount.backend.capabilities().is_local);
@@ -137,46 +139,47 @@ impl Listing {
                 raw_prefixes.push(raw_keys::prefix_of(prefix));
             }
         }
-        // Give up if an ancestor of a prefix is a file, is in the report, or is a local folder that `fresh` no longer
-        // has.
-        for above in prefixes.iter().flat_map(|prefix| directories_above(start_of(prefix))) {
-            let is_listed = fresh.get(&above)?.is_some();
-            let is_wrong =
+        // Give up if an ancestor of a prefix is a file, is in the report, or is a local folder that `fresh_listing` no
+        // longer has.
+        for ancestor in prefixes.iter().flat_map(|prefix| directories_above(start_of(prefix))) {
+            let is_listed = fresh_listing.get(&ancestor)?.is_some();
+            let needs_full_listing =
                 |row: Listed| !row.entry.is_directory() || (!is_listed && !row.tag.0.is_empty() && is_folder(&row));
-            if self.get(&above)?.is_some_and(is_wrong) || self.reported(&above)?.is_some() {
+            if self.get(&ancestor)?.is_some_and(needs_full_listing) || self.reported(&ancestor)?.is_some() {
                 return Ok(false);
             }
         }
-        self.with_other(fresh, |connection| {
-            // Delete the entries under each prefix, except those that are equal in `fresh`, which must not count as
-            // changed.
+        self.with_other(fresh_listing, |connection| {
+            // Delete the entries under each prefix, except those that are equal in `fresh_listing`, which must not
+            // count as changed.
             let columns = |row| {
                 ["key", "kind", "size", "mtime", "mode", "target", "tag", "mount", "digest"]
                     .map(|column| format!("{row}.{column}"))
                     .join(", ")
             };
-            let same = format!("({}) IS ({})", columns("known"), columns("found"));
-            let mut remove = connection.prepare(&format!(
+            let same_sql = format!("({}) IS ({})", columns("known"), columns("found"));
+            let mut delete_entries = connection.prepare(&format!(
                 "DELETE FROM main.entries AS known
-                 WHERE {WITHIN} AND NOT EXISTS (SELECT 1 FROM other.entries AS found WHERE {same})"
+                 WHERE {WITHIN} AND NOT EXISTS (SELECT 1 FROM other.entries AS found WHERE {same_sql})"
             ))?;
-            let mut clear =
+            let mut delete_report_rows =
                 connection.prepare("DELETE FROM main.reported WHERE substr(path || '/', 1, length(?1)) = ?1")?;
             for prefix in prefixes.iter().chain(&raw_prefixes) {
-                remove.execute(bounds(prefix))?;
-                clear
+                delete_entries.execute(bounds(prefix))?;
+                delete_report_rows
                     .execute([prefix.strip_suffix(EXACT).map_or_else(|| prefix.clone(), |path| format!("{path}/"))])?;
             }
-            // A directory above a prefix that `fresh` only implies must not replace a directory that is already known.
+            // A directory above a prefix that `fresh_listing` only implies must not replace a directory that is already
+            // known.
             connection.execute_batch(&format!(
                 "REPLACE INTO main.entries SELECT * FROM other.entries AS found WHERE NOT EXISTS (
-                   SELECT 1 FROM main.entries AS known WHERE known.key = found.key AND (found.tag = '' OR {same}))"
+                   SELECT 1 FROM main.entries AS known WHERE known.key = found.key AND (found.tag = '' OR {same_sql}))"
             ))
         })?;
-        self.add_report_of(fresh)?;
+        self.add_report_of(fresh_listing)?;
         // Drop the implied directories that have become empty, and check that each mount still has entries.
         prefixes.iter().try_for_each(|prefix| self.prune_above(start_of(prefix)))?;
-        mounts.iter().try_fold(true, |all, mount| Ok(all && self.has_children(&mount.path)?))
+        mounts.iter().try_fold(true, |all_have_entries, mount| Ok(all_have_entries && self.has_children(&mount.path)?))
     }
 
     /// Copies the rows of another listing's report into this one, and also the tables (such as Delta Lake tables) that

@@ -115,8 +115,8 @@ impl Listing {
         }
         // The tree changes only if a directory's marker has appeared or disappeared.
         let Some(directory) = directory.filter(|_| exists != was_listed) else { return Ok(true) };
-        for above in std::iter::successors(Some(directory.clone()), RelativePath::parent) {
-            if self.get(&above)?.is_some_and(|row| !row.entry.is_directory()) {
+        for ancestor in std::iter::successors(Some(directory.clone()), RelativePath::parent) {
+            if self.get(&ancestor)?.is_some_and(|row| !row.entry.is_directory()) {
                 return Ok(false);
             }
         }
@@ -169,13 +169,13 @@ impl Listing {
     /// Removes from the report each empty object that has the name of a directory, if its content type shows that it is
     /// only that directory's marker. A copy in a folder loses nothing without it.
     pub(crate) async fn excuse_typed_markers(&self, mounts: &[OpenMount]) -> Result<(), TransferError> {
-        let mut after = String::new();
+        let mut cursor = String::new();
         loop {
-            let page = self.reported_after(FileReason::Unsupported, &after, PAGE as u32)?;
-            let Some(last) = page.last() else { return Ok(()) };
-            after.clone_from(&last.path);
-            let empty = page.iter().filter(|file| file.message == EMPTY_SHADOWED);
-            let paths = empty.filter_map(|file| RelativePath::parse(&file.path).ok());
+            let page = self.reported_after(FileReason::Unsupported, &cursor, PAGE as u32)?;
+            let Some(last_file) = page.last() else { return Ok(()) };
+            cursor.clone_from(&last_file.path);
+            let empty_objects = page.iter().filter(|file| file.message == EMPTY_SHADOWED);
+            let paths = empty_objects.filter_map(|file| RelativePath::parse(&file.path).ok());
             let lookups: Vec<_> = paths.map(|path| self.excuse_typed_marker(mounts, path)).collect();
             stream::iter(lookups).buffer_unordered(CONCURRENT_LOOKUPS).try_collect::<()>().await?;
         }

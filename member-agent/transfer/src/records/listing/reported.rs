@@ -71,21 +71,21 @@ impl Listing {
         })
     }
 
-    /// Calls `each` with every row of the report. The listing is not locked during the calls.
+    /// Calls `visit` with every row of the report. The listing is not locked during the calls.
     pub(crate) fn for_each_reported(
         &self,
-        mut each: impl FnMut(ReportedFile) -> Result<(), TransferError>,
+        mut visit: impl FnMut(ReportedFile) -> Result<(), TransferError>,
     ) -> Result<(), TransferError> {
         let sql = "SELECT * FROM reported WHERE path >= ?1 ORDER BY path LIMIT ?2";
-        let mut first = String::new();
+        let mut page_start = String::new();
         loop {
             let mut page: Vec<_> = self.with("read report", |connection| {
-                connection.prepare_cached(sql)?.query_map((&first, PAGE as i64 + 1), reported_file)?.collect()
+                connection.prepare_cached(sql)?.query_map((&page_start, PAGE as i64 + 1), reported_file)?.collect()
             })?;
-            let next = if page.len() > PAGE { page.pop() } else { None };
-            page.into_iter().try_for_each(&mut each)?;
-            let Some(next) = next else { return Ok(()) };
-            first = next.path;
+            let next_row = if page.len() > PAGE { page.pop() } else { None };
+            page.into_iter().try_for_each(&mut visit)?;
+            let Some(next_row) = next_row else { return Ok(()) };
+            page_start = next_row.path;
         }
     }
 
@@ -175,12 +175,12 @@ impl Listing {
     fn store_rows(&self, query: &str, blocks: &BlockStore) -> Result<Summary, TransferError> {
         const OP: &str = "read report";
         let failed = |source| TransferError::Journal { op: OP, file: self.file.display().to_string(), source };
-        let written = self.with(OP, |connection| {
+        let summary = self.with(OP, |connection| {
             let mut statement = connection.prepare(query)?;
             let files = statement.query_map([], reported_file)?.map(|file| file.map(with_key).map_err(failed));
             Ok(file_report::write(files, |_, bytes| blocks.put(&bytes).map(drop)))
         })?;
-        Ok(written.map_err(built)?.unwrap_or_default())
+        Ok(summary.map_err(built)?.unwrap_or_default())
     }
 }
 

@@ -32,8 +32,8 @@ pub struct Metadata {
 
 impl Listing {
     /// Finds the metadata files whose absolute paths may break when the dataset moves, skipping the paths for which
-    /// `is_foreign` is true. Besides commits, it returns the last `most` such files of each directory.
-    pub fn metadata(&self, most: usize, is_foreign: impl Fn(&str) -> bool) -> Result<Metadata, TransferError> {
+    /// `is_foreign` is true. Besides commits, it returns the last `max_files` such files of each directory.
+    pub fn metadata(&self, max_files: usize, is_foreign: impl Fn(&str) -> bool) -> Result<Metadata, TransferError> {
         let mut rows = Rows::of(self);
         // First walk: group the commits of Delta Lake and Iceberg tables by their directory.
         let mut logs = BTreeMap::<_, TableLog>::new();
@@ -42,35 +42,37 @@ impl Listing {
                 && [DELTA, ICEBERG].contains(&format.name)
                 && !row.entry.is_directory()
             {
-                let new = || TableLog { directory: table, is_iceberg: format.name == ICEBERG, commits: Vec::new() };
-                logs.entry(row.path.parent()).or_insert_with(new).commits.push(row.path.to_string());
+                let new_log = || TableLog { directory: table, is_iceberg: format.name == ICEBERG, commits: Vec::new() };
+                logs.entry(row.path.parent()).or_insert_with(new_log).commits.push(row.path.to_string());
             }
         }
         let mut rows = Rows::of(self);
         // Second walk: collect the non-empty metadata files that belong to none of those logs.
-        let mut found = Metadata::default();
+        let mut metadata = Metadata::default();
         while let Some(row) = rows.next()? {
-            let is_of_log = || {
-                std::iter::successors(row.path.parent(), RelativePath::parent).any(|above| {
+            let belongs_to_log = || {
+                std::iter::successors(row.path.parent(), RelativePath::parent).any(|ancestor| {
                     // If Iceberg's metadata files lie directly in the table's directory, only the commits there belong
                     // to the log.
-                    logs.get(&Some(above.clone()))
-                        .is_some_and(|log| log.directory != above || Commit::at(&row.path).is_some())
+                    logs.get(&Some(ancestor.clone()))
+                        .is_some_and(|log| log.directory != ancestor || Commit::at(&row.path).is_some())
                 })
             };
             let Some(directory) = described_directory(&row.path) else { continue };
-            if matches!(row.entry, Entry::File(file) if file.size > 0) && !is_of_log() && !is_foreign(row.path.as_str())
+            if matches!(row.entry, Entry::File(file) if file.size > 0)
+                && !belongs_to_log()
+                && !is_foreign(row.path.as_str())
             {
-                let files = found.others.entry(directory).or_default();
+                let files = metadata.others.entry(directory).or_default();
                 files.push(row);
-                // Earlier files are dropped in batches, so a directory may end up with nearly twice `most`.
-                if files.len() == 2 * most {
-                    found.unlisted += files.drain(..most).count() as u64;
+                // Earlier files are dropped in batches, so a directory may end up with nearly twice `max_files`.
+                if files.len() == 2 * max_files {
+                    metadata.unlisted += files.drain(..max_files).count() as u64;
                 }
             }
         }
-        found.logs = logs.into_values().filter(|log| !log.commits.iter().all(|path| is_foreign(path))).collect();
-        Ok(found)
+        metadata.logs = logs.into_values().filter(|log| !log.commits.iter().all(|path| is_foreign(path))).collect();
+        Ok(metadata)
     }
 
     /// Whether [`Self::metadata`] may find anything.

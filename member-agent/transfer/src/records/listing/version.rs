@@ -50,23 +50,25 @@ impl Listing {
         for entry in walk(root, blocks.getter()) {
             let (path, entry) = entry.map_err(|source| TransferError::Manifest { op: "list a version", source })?;
             let mut row = Listed { path, entry, tag: Tag(String::new()), mount: 0 };
-            if let Entry::File(wanted) = row.entry {
-                let has_time = |file: File| wanted.digest.is_some() || file.mtime_ns == wanted.mtime_ns;
-                let is_wanted = |file: File| file.size == wanted.size && has_time(file);
-                let fits = |listed: &Listed| matches!(listed.entry, Entry::File(file) if is_wanted(file));
-                match listed_rows.seek(&row.path)?.filter(fits) {
-                    Some(listed) => {
-                        row.tag = listed.tag;
-                        row.mount = listed.mount;
+            if let Entry::File(version_file) = row.entry {
+                let time_matches = |file: File| version_file.digest.is_some() || file.mtime_ns == version_file.mtime_ns;
+                let file_matches = |file: File| file.size == version_file.size && time_matches(file);
+                let row_matches =
+                    |listed_row: &Listed| matches!(listed_row.entry, Entry::File(file) if file_matches(file));
+                match listed_rows.seek(&row.path)?.filter(row_matches) {
+                    Some(listed_row) => {
+                        row.tag = listed_row.tag;
+                        row.mount = listed_row.mount;
                     }
                     None => row.mount = Listed::NOWHERE,
                 }
             } else if row.entry.is_directory()
-                && let Some(listed) = listed_rows.seek(&row.path)?.filter(|listed| listed.entry.is_directory())
+                && let Some(listed_row) =
+                    listed_rows.seek(&row.path)?.filter(|listed_row| listed_row.entry.is_directory())
             {
                 // The tag shows whether the directory has a marker.
-                row.tag = listed.tag;
-                row.mount = listed.mount;
+                row.tag = listed_row.tag;
+                row.mount = listed_row.mount;
             }
             version.note_table(&row)?;
             page.push(row);

@@ -74,24 +74,30 @@ fn delta(table: &[Planned], exists: &impl Fn(&RelativePath) -> bool) -> Waves {
     let logs = with_role(|role| matches!(role, Role::Log(_)));
     let checkpoints = with_role(|role| matches!(role, Role::Snapshot(_)));
     let version = |(_, commit): &Planned| commit.role.version();
-    let first_new = logs.clone().find(|(path, _)| !exists(path));
-    let newest = checkpoints.clone().next().and_then(version);
-    let continues_log = first_new.is_none_or(|(path, _)| predecessor(path).is_some_and(|before| exists(&before)));
+    let first_new_commit = logs.clone().find(|(path, _)| !exists(path));
+    let checkpoint_version = checkpoints.clone().next().and_then(version);
+    let continues_log = first_new_commit
+        .is_none_or(|(path, _)| predecessor(path).is_some_and(|previous_commit| exists(&previous_commit)));
     let mut waves = if continues_log {
         // Write the commits that the target has, then the new ones one at a time, and then the checkpoints.
-        let (present, new): (Vec<_>, Vec<_>) = logs.partition(|(path, _)| exists(path));
-        [vec![paths(present)], in_turn(new), vec![paths(checkpoints)]].concat()
+        let (existing_commits, new_commits): (Vec<_>, Vec<_>) = logs.partition(|(path, _)| exists(path));
+        [vec![paths(existing_commits)], in_turn(new_commits), vec![paths(checkpoints)]].concat()
     } else {
         // Write the newest checkpoint and its commit, then all older files, and then the later commits one at a time.
-        let is_newest = |planned: &&Planned| version(planned) == newest;
-        let is_older = |planned: &&Planned| version(planned) < newest;
-        let mut base = [logs.clone().filter(is_newest), checkpoints.clone().filter(is_newest)].map(paths);
-        let has_older_log = first_new.and_then(|(path, _)| path.parent()).is_some_and(|log| exists(&log));
+        let is_newest = |planned: &&Planned| version(planned) == checkpoint_version;
+        let is_older = |planned: &&Planned| version(planned) < checkpoint_version;
+        let mut checkpoint_waves = [logs.clone().filter(is_newest), checkpoints.clone().filter(is_newest)].map(paths);
+        let has_older_log = first_new_commit.and_then(|(path, _)| path.parent()).is_some_and(|log| exists(&log));
         if has_older_log {
-            base.reverse();
+            checkpoint_waves.reverse();
         }
-        let older = [logs.clone().filter(is_older), checkpoints.filter(is_older)].map(paths);
-        [base.into(), older.into(), in_turn(logs.filter(|planned| version(planned) > newest))].concat()
+        let older_waves = [logs.clone().filter(is_older), checkpoints.filter(is_older)].map(paths);
+        [
+            checkpoint_waves.into(),
+            older_waves.into(),
+            in_turn(logs.filter(|planned| version(planned) > checkpoint_version)),
+        ]
+        .concat()
     };
     // Files without a version, such as `_last_checkpoint`, come last.
     waves.extend(in_turn(with_role(|role| role.version().is_none())));
