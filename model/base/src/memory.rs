@@ -153,29 +153,30 @@ impl Reservation {
         self.bytes
     }
 
-    /// Reserves `more` bytes.
+    /// Reserves `extra_bytes` more.
     ///
     /// # Errors
     /// If the user's share has no room. The reservation then stays as it was.
-    pub fn grow(&mut self, more: usize) -> Result<(), OverBudget> {
-        if more == 0 {
+    pub fn grow(&mut self, extra_bytes: usize) -> Result<(), OverBudget> {
+        if extra_bytes == 0 {
             return Ok(());
         }
         let Account { budget, user, .. } = &self.account;
         let mut usage = budget.usage();
-        let own = usage.of(user);
-        let for_purpose = usage.users.get(user).and_then(|held| held.get(self.purpose)).copied().unwrap_or(0);
+        let user_bytes = usage.of(user);
+        let purpose_bytes =
+            usage.users.get(user).and_then(|by_purpose| by_purpose.get(self.purpose)).copied().unwrap_or(0);
         // A small amount for one purpose is allowed even if the user's share is full.
-        let is_light =
-            for_purpose.saturating_add(more) <= budget.total / LIGHT_PURPOSE && usage.bytes + more <= budget.total;
-        if !is_light && own.saturating_add(more) > budget.share(usage.bytes - own) {
+        let is_light = purpose_bytes.saturating_add(extra_bytes) <= budget.total / LIGHT_PURPOSE
+            && usage.bytes + extra_bytes <= budget.total;
+        if !is_light && user_bytes.saturating_add(extra_bytes) > budget.share(usage.bytes - user_bytes) {
             usage.refusals += 1;
-            return Err(self.refusal(&usage, more));
+            return Err(self.refusal(&usage, extra_bytes));
         }
-        *usage.users.entry(user.clone()).or_default().entry(self.purpose).or_default() += more;
-        usage.bytes += more;
-        self.bytes += more;
-        self.account.held.fetch_add(more, Ordering::Relaxed);
+        *usage.users.entry(user.clone()).or_default().entry(self.purpose).or_default() += extra_bytes;
+        usage.bytes += extra_bytes;
+        self.bytes += extra_bytes;
+        self.account.held.fetch_add(extra_bytes, Ordering::Relaxed);
         Ok(())
     }
 
@@ -204,30 +205,32 @@ impl Reservation {
         }
     }
 
-    /// Explains why `more` bytes cannot be reserved, and whether a retry can succeed. The message names no other user,
+    /// Explains why `extra_bytes` cannot be reserved, and whether a retry can succeed. The message names no other user,
     /// because teams must not learn of each other.
-    fn refusal(&self, usage: &Usage, more: usize) -> OverBudget {
+    fn refusal(&self, usage: &Usage, extra_bytes: usize) -> OverBudget {
         let Account { budget, user, .. } = &self.account;
-        let needed = self.account.held.load(Ordering::Relaxed).saturating_add(more);
-        let need = format!("this request needs at least {} of the hub's memory for {}", Size(needed), self.purpose);
+        let needed_bytes = self.account.held.load(Ordering::Relaxed).saturating_add(extra_bytes);
+        let need_text =
+            format!("this request needs at least {} of the hub's memory for {}", Size(needed_bytes), self.purpose);
         let total = Size(budget.total);
-        if needed > budget.largest_share() {
+        if needed_bytes > budget.largest_share() {
             let message = format!(
-                "{need}, and one user may hold at most {} of the budget of {total}: ask for less at a time, or raise \
-                 the hub's --memory-budget",
+                "{need_text}, and one user may hold at most {} of the budget of {total}: ask for less at a time, or \
+                 raise the hub's --memory-budget",
                 Size(budget.largest_share())
             );
             return OverBudget { message, can_retry: false };
         }
-        let held = usage.users.get(user).into_iter().flatten();
-        let held: Vec<String> = held.map(|(purpose, bytes)| format!("{} for {purpose}", Size(*bytes))).collect();
-        let held = if held.is_empty() { "nothing".to_owned() } else { held.join(", ") };
-        let others = usage.bytes - usage.of(user);
+        let holdings = usage.users.get(user).into_iter().flatten();
+        let holdings: Vec<String> =
+            holdings.map(|(purpose, bytes)| format!("{} for {purpose}", Size(*bytes))).collect();
+        let holdings = if holdings.is_empty() { "nothing".to_owned() } else { holdings.join(", ") };
+        let other_users_bytes = usage.bytes - usage.of(user);
         let message = format!(
-            "{need}, and your share has no room: you hold {held} and may hold {} while other users hold {} of the \
-             budget of {total}; read or close your open responses, and try again",
-            Size(budget.share(others)),
-            Size(others)
+            "{need_text}, and your share has no room: you hold {holdings} and may hold {} while other users hold {} \
+             of the budget of {total}; read or close your open responses, and try again",
+            Size(budget.share(other_users_bytes)),
+            Size(other_users_bytes)
         );
         OverBudget { message, can_retry: true }
     }

@@ -182,15 +182,16 @@ impl Policy {
     pub fn reach(&self, who: UserInfo<'_>, verb: &str, group: &str, resource: &str, subresource: &str) -> Reach {
         let mut entries = Vec::new();
         for (namespace, bindings) in &self.bindings {
-            let own = bindings.iter().filter(|binding| binding.subjects.iter().any(|subject| who.is(subject)));
-            for rule in own.filter_map(|binding| self.role(namespace, &binding.role)).flatten() {
+            let callers_bindings =
+                bindings.iter().filter(|binding| binding.subjects.iter().any(|subject| who.is(subject)));
+            for rule in callers_bindings.filter_map(|binding| self.role(namespace, &binding.role)).flatten() {
                 // Try each name that the rule lists, and the empty name, which stands for all objects.
                 for name in rule.resource_names.iter().map(String::as_str).chain([""]) {
                     let on = ActionTarget::Resource { group, resource, subresource, namespace, name };
                     // A rule that lists the empty name applies to requests for the whole collection, but not to any
                     // single object.
-                    let is_meant = !name.is_empty() || rule.resource_names.is_empty() || verb == "list";
-                    if is_meant && rule.allows(Action { verb, on }) {
+                    let applies_to_name = !name.is_empty() || rule.resource_names.is_empty() || verb == "list";
+                    if applies_to_name && rule.allows(Action { verb, on }) {
                         entries.push((namespace.as_str(), name));
                     }
                 }

@@ -73,9 +73,13 @@ pub fn human_duration(duration: Duration) -> String {
     let tenths = (duration.as_millis() + 50) / 100;
     let seconds = (duration.as_millis() + 500) / 1000;
     let minutes = (seconds + 30) / 60;
+    if tenths < 100 {
+        return format!("{}.{} s", tenths / 10, tenths % 10);
+    }
+    if seconds < 60 {
+        return format!("{seconds} s");
+    }
     match (minutes / 60, minutes % 60) {
-        _ if tenths < 100 => format!("{}.{} s", tenths / 10, tenths % 10),
-        _ if seconds < 60 => format!("{seconds} s"),
         (0, minutes) => format!("{minutes} min"),
         // From 48 hours on, round to the nearest day of 1,440 minutes.
         (48.., _) => format!("{} days", (minutes + 720) / 1440),

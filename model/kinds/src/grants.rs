@@ -275,9 +275,10 @@ impl Grants {
     /// A hint that lists the clusters, Storages, repositories or paths which the namespace may use instead of `need`.
     /// `None` if it is granted none of that kind.
     fn alternatives_hint(&self, namespace: &str, need: &Need) -> Option<String> {
-        let granted = |all: &BTreeMap<String, Labels>, allows: fn(&Self, &str, &str) -> bool| -> Vec<String> {
-            all.keys().filter(|name| allows(self, namespace, name)).cloned().collect()
-        };
+        let granted_names =
+            |candidates: &BTreeMap<String, Labels>, allows: fn(&Self, &str, &str) -> bool| -> Vec<String> {
+                candidates.keys().filter(|name| allows(self, namespace, name)).cloned().collect()
+            };
         let (kind, names) = match need {
             Need::StoragePath { storage, .. } | Need::DefaultMirror { storage, .. }
                 if self.allows_storage(namespace, storage) =>
@@ -285,18 +286,18 @@ impl Grants {
                 return Some(format!("it may use the paths that begin with {namespace}/"));
             }
             Need::Storage(_) | Need::StoragePath { .. } | Need::DefaultMirror { .. } => {
-                ("Storages", granted(&self.storages, Self::allows_storage))
+                ("Storages", granted_names(&self.storages, Self::allows_storage))
             }
-            Need::Cluster(_) => ("clusters", granted(&self.clusters, Self::allows_cluster)),
-            Need::Repository(_) => ("repositories", granted(&self.repositories, Self::allows_repository)),
+            Need::Cluster(_) => ("clusters", granted_names(&self.clusters, Self::allows_cluster)),
+            Need::Repository(_) => ("repositories", granted_names(&self.repositories, Self::allows_repository)),
             Need::Folder { .. } => {
                 let folders = self.of(namespace).flat_map(|(_, spec)| &spec.folders);
                 ("folders", folders.map(|folder| format!("{}:{}", folder.cluster, folder.path)).collect())
             }
         };
-        let more = if names.len() > NAMED_PLACES { ", and more" } else { "" };
-        let named = names[..names.len().min(NAMED_PLACES)].join(", ");
-        (!names.is_empty()).then(|| format!("it may use the {kind} {named}{more}"))
+        let suffix = if names.len() > NAMED_PLACES { ", and more" } else { "" };
+        let shown_names = names[..names.len().min(NAMED_PLACES)].join(", ");
+        (!names.is_empty()).then(|| format!("it may use the {kind} {shown_names}{suffix}"))
     }
 
     /// Formats the refusal of `what`, with the command that grants `needs`. `instead` is empty, or lists granted

@@ -178,15 +178,15 @@ impl Record {
         bytes.extend(sequence.to_be_bytes());
         bytes.extend(revision.to_be_bytes());
         bytes.extend(time.to_be_bytes());
-        let mut text = |text: &str| {
+        let mut push_text = |text: &str| {
             bytes.extend((text.len() as u64).to_be_bytes());
             bytes.extend(text.as_bytes());
         };
-        text(user);
-        text(&groups.len().to_string());
-        groups.iter().for_each(|group| text(group));
+        push_text(user);
+        push_text(&groups.len().to_string());
+        groups.iter().for_each(|group| push_text(group));
         for part in [address, request, verb, api_group, resource, namespace, name, message] {
-            text(part);
+            push_text(part);
         }
         bytes.extend(u64::from(*code).to_be_bytes());
         bytes.extend(count.to_be_bytes());

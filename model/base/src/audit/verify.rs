@@ -56,10 +56,10 @@ impl Verifier {
         let sequence = record.sequence;
         // Check that the record continues the chain. The first record need not be number 1, if the log was pruned.
         match self.last {
-            Some(last) if sequence != last.sequence + 1 => {
-                return Err(Fault::Gap { last: last.sequence, found: sequence });
+            Some(last_head) if sequence != last_head.sequence + 1 => {
+                return Err(Fault::Gap { last: last_head.sequence, found: sequence });
             }
-            Some(last) if record.previous != last.hash => return Err(Fault::Broken { sequence }),
+            Some(last_head) if record.previous != last_head.hash => return Err(Fault::Broken { sequence }),
             Some(_) => {}
             None if sequence <= 1 && record.previous != GENESIS => return Err(Fault::Broken { sequence }),
             None if sequence == 0 => return Err(Fault::Gap { last: 0, found: 0 }),
@@ -81,9 +81,13 @@ impl Verifier {
         // A saved head must have the hash that the log has for its number. Of the last pruned record, the log still has
         // the hash, in the record that follows it.
         let previous = Head { sequence: sequence - 1, hash: record.previous };
-        for known in [previous, head] {
-            if self.noted.iter().any(|noted| noted.sequence == known.sequence && noted.hash != known.hash) {
-                return Err(Fault::OtherHead { head: known.sequence });
+        for log_head in [previous, head] {
+            if self
+                .noted
+                .iter()
+                .any(|saved_head| saved_head.sequence == log_head.sequence && saved_head.hash != log_head.hash)
+            {
+                return Err(Fault::OtherHead { head: log_head.sequence });
             }
         }
         self.last = Some(head);
@@ -95,20 +99,20 @@ impl Verifier {
     /// # Errors
     /// If a checkpoint is missing, or a saved head is outside the log.
     pub fn end(&self) -> Result<Head, Fault> {
-        let last = self.last();
+        let last_head = self.last();
         let first = self.first.unwrap_or(1);
         if self.before.is_some() {
             return Err(Fault::NoCheckpoint { first });
         }
-        for noted in &self.noted {
-            if noted.sequence > last.sequence {
-                return Err(Fault::Cut { last: last.sequence, head: noted.sequence });
+        for saved_head in &self.noted {
+            if saved_head.sequence > last_head.sequence {
+                return Err(Fault::Cut { last: last_head.sequence, head: saved_head.sequence });
             }
-            if noted.sequence + 1 < first {
-                return Err(Fault::HeadTooOld { head: noted.sequence, first });
+            if saved_head.sequence + 1 < first {
+                return Err(Fault::HeadTooOld { head: saved_head.sequence, first });
             }
         }
-        Ok(last)
+        Ok(last_head)
     }
 }
 

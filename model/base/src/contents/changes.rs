@@ -23,13 +23,13 @@ pub struct ColumnChange {
 /// added, and those of a vanished table as removed.
 pub fn between(old: &Contents, new: &Contents) -> Vec<ColumnChange> {
     let mut changes = Vec::new();
-    let mut continued = BTreeSet::new();
+    let mut continued_paths = BTreeSet::new();
     for table in &new.tables {
-        let before = predecessor(table, old, new);
-        continued.extend(before.map(|before| &before.path));
-        compare(&table.path, before.map_or(&[], |before| &before.columns), &table.columns, &mut changes);
+        let old_table = predecessor(table, old, new);
+        continued_paths.extend(old_table.map(|old_table| &old_table.path));
+        compare(&table.path, old_table.map_or(&[], |old_table| &old_table.columns), &table.columns, &mut changes);
     }
-    for table in old.tables.iter().filter(|table| !continued.contains(&table.path)) {
+    for table in old.tables.iter().filter(|table| !continued_paths.contains(&table.path)) {
         compare(&table.path, &table.columns, &[], &mut changes);
     }
     // A table whose file was unreadable in either version is not reported, because its columns would only seem to have
@@ -44,16 +44,25 @@ pub fn between(old: &Contents, new: &Contents) -> Vec<ColumnChange> {
 /// A table's path can change when files are added or removed. So the fallback is a vanished table of that format, above
 /// or below `table`, that shares the most columns with it (at least one).
 fn predecessor<'a>(table: &Table, old: &'a Contents, new: &Contents) -> Option<&'a Table> {
-    let of_format = |other: &&Table| other.format == table.format;
-    if let Some(same) = old.tables.iter().filter(of_format).find(|before| before.path == table.path) {
-        return Some(same);
+    let has_same_format = |other: &&Table| other.format == table.format;
+    if let Some(same_table) = old.tables.iter().filter(has_same_format).find(|old_table| old_table.path == table.path) {
+        return Some(same_table);
     }
-    let names: BTreeSet<&str> = table.columns.iter().map(|column| column.name.as_str()).collect();
-    let shared = |before: &Table| before.columns.iter().filter(|column| names.contains(column.name.as_str())).count();
-    let has_gone = |before: &&Table| new.tables.iter().filter(of_format).all(|other| other.path != before.path);
-    let related =
-        old.tables.iter().filter(of_format).filter(|before| is_within(table, before) || is_within(before, table));
-    related.filter(has_gone).max_by_key(|before| shared(before)).filter(|before| shared(before) > 0)
+    let column_names: BTreeSet<&str> = table.columns.iter().map(|column| column.name.as_str()).collect();
+    let shared_columns = |old_table: &Table| {
+        old_table.columns.iter().filter(|column| column_names.contains(column.name.as_str())).count()
+    };
+    let has_gone =
+        |old_table: &&Table| new.tables.iter().filter(has_same_format).all(|other| other.path != old_table.path);
+    let nested_tables = old
+        .tables
+        .iter()
+        .filter(has_same_format)
+        .filter(|old_table| is_within(table, old_table) || is_within(old_table, table));
+    nested_tables
+        .filter(has_gone)
+        .max_by_key(|old_table| shared_columns(old_table))
+        .filter(|old_table| shared_columns(old_table) > 0)
 }
 
 /// Whether the path of `inner` lies below the directory of `outer`, or starts like its pattern.
@@ -68,7 +77,7 @@ fn is_within(inner: &Table, outer: &Table) -> bool {
 fn compare(table: &str, old: &[Column], new: &[Column], changes: &mut Vec<ColumnChange>) {
     let mut old_types: BTreeMap<&str, &String> =
         old.iter().map(|column| (column.name.as_str(), &column.data_type)).collect();
-    let mut add = |column: &str, data_type: Option<&String>, old_type: Option<&String>| {
+    let mut add_if_changed = |column: &str, data_type: Option<&String>, old_type: Option<&String>| {
         if data_type != old_type {
             changes.push(ColumnChange {
                 table: table.to_owned(),
@@ -79,10 +88,10 @@ fn compare(table: &str, old: &[Column], new: &[Column], changes: &mut Vec<Column
         }
     };
     for column in new {
-        add(&column.name, Some(&column.data_type), old_types.remove(column.name.as_str()));
+        add_if_changed(&column.name, Some(&column.data_type), old_types.remove(column.name.as_str()));
     }
     for (name, old_type) in old_types {
-        add(name, None, Some(old_type));
+        add_if_changed(name, None, Some(old_type));
     }
 }
 

@@ -37,9 +37,13 @@ pub enum Class {
 impl Class {
     /// The class of an entry that a report names with this reason.
     pub const fn of(reason: FileReason) -> Self {
+        if reason.is_failure() {
+            return Self::Failed;
+        }
+        if reason.is_left_out() {
+            return Self::LeftOut;
+        }
         match reason {
-            _ if reason.is_failure() => Self::Failed,
-            _ if reason.is_left_out() => Self::LeftOut,
             FileReason::Removed => Self::Removed,
             FileReason::Excluded => Self::Excluded,
             FileReason::Foreign => Self::Foreign,

@@ -200,21 +200,23 @@ impl Token {
 
     /// Why the work must not change the copy, given a stored claim at, above or below the copy's path. `None` if it
     /// may.
-    pub fn conflict(&self, found: &Claim) -> Option<Conflict> {
-        let own = &self.claim;
+    pub fn conflict(&self, stored_claim: &Claim) -> Option<Conflict> {
+        let own_claim = &self.claim;
         if self.take_over {
             None
-        } else if self.is_own(found) {
+        } else if self.is_own(stored_claim) {
             // A repeated assignment finds the claim that it wrote itself, which is not a conflict.
-            let is_repeated = (found.counter, &found.writer) == (own.counter, &own.writer);
-            let is_ahead = found.fleet.epoch > own.fleet.epoch || (found.counter > self.known && !is_repeated);
+            let is_repeated = (stored_claim.counter, &stored_claim.writer) == (own_claim.counter, &own_claim.writer);
+            let is_ahead =
+                stored_claim.fleet.epoch > own_claim.fleet.epoch || (stored_claim.counter > self.known && !is_repeated);
             is_ahead.then_some(Conflict::Ahead)
         } else {
             // The claim is for another copy. If this hub wrote the claim and still used that copy, the hub would have
             // reported an overlap, so the copy was given up and may be overwritten. A former source is an exception,
             // because programs may still use it after its dataset is deleted.
-            let is_of_other_fleet = found.fleet != own.fleet && !self.may_join(found);
-            (is_of_other_fleet || found.is_source || self.is_inherited(found)).then_some(Conflict::Foreign)
+            let is_of_other_fleet = stored_claim.fleet != own_claim.fleet && !self.may_join(stored_claim);
+            (is_of_other_fleet || stored_claim.is_source || self.is_inherited(stored_claim))
+                .then_some(Conflict::Foreign)
         }
     }
 
@@ -225,49 +227,52 @@ impl Token {
         self.is_own(found) && found.changed_at <= self.known && !found.is_source && self.claim.tags.iter().all(keeps)
     }
 
-    /// Builds the error message for a conflict at the location `place`: who owns it according to the stored claim
-    /// `found`, and what the user can do.
-    pub fn describe(&self, conflict: Conflict, found: &Claim, place: &str) -> String {
+    /// Builds the error message for a conflict at the location `place`: who owns it according to `stored_claim`,
+    /// and what the user can do.
+    pub fn describe(&self, conflict: Conflict, stored_claim: &Claim, place: &str) -> String {
         let is_location = self.location.is_some() || self.claim.is_plain();
-        let elsewhere = if is_location { "choose another target" } else { "use another --path" };
-        if conflict == Conflict::Foreign && self.is_inherited(found) {
+        let alternative = if is_location { "choose another target" } else { "use another --path" };
+        if conflict == Conflict::Foreign && self.is_inherited(stored_claim) {
             return format!(
                 "{place} has a copy that a deleted namespace has left{OVERWRITE_ADVICE}, an administrator must sync to it with \
-                 --take-over; otherwise {elsewhere}"
+                 --take-over; otherwise {alternative}"
             );
         }
-        let own = &self.claim;
-        let is_same_fleet = found.fleet.id == own.fleet.id;
-        let dataset = if found.namespace == own.namespace {
-            format!("dataset {}", found.dataset.escape_debug())
+        let own_claim = &self.claim;
+        let is_same_fleet = stored_claim.fleet.id == own_claim.fleet.id;
+        let dataset = if stored_claim.namespace == own_claim.namespace {
+            format!("dataset {}", stored_claim.dataset.escape_debug())
         } else {
             "a dataset in another namespace".to_owned()
         };
         let was_fetched = self.location.is_some_and(|rights| rights.fetched_time.is_some());
-        let role = if found.is_source { "the source" } else { "a copy" };
+        let role = if stored_claim.is_source { "the source" } else { "a copy" };
         // Say who owns the location.
-        let whose = match conflict {
-            Conflict::Ahead if found.is_source && !own.is_source => {
+        let ownership = match conflict {
+            Conflict::Ahead if stored_claim.is_source && !own_claim.is_source => {
                 format!("has become the source of {dataset}, by a cutover that this hub does not know of")
             }
             Conflict::Ahead => format!(
                 "is {role} of {dataset} that has been written or tagged since this hub last knew of it, as after a restore \
                  of the hub"
             ),
-            Conflict::Foreign if !is_same_fleet && found.is_plain() && was_fetched => {
+            Conflict::Foreign if !is_same_fleet && stored_claim.is_plain() && was_fetched => {
                 "has been changed by another fleet since you fetched it; to get those changes, run the sync the other way \
                  first"
                     .to_owned()
             }
             Conflict::Foreign if !is_same_fleet => format!("is claimed by another fleet, as {role} of {dataset}"),
-            Conflict::Foreign if found.fleet == own.fleet => {
+            Conflict::Foreign if stored_claim.fleet == own_claim.fleet => {
                 format!("was the source of {dataset} until that was deleted, and may still be in use")
             }
             Conflict::Foreign => format!("is claimed as {role} of {dataset}, which this restored hub does not know"),
         };
         // Name up to five tags that overwriting would lose. The tags of another namespace are not revealed.
-        let lost = found.tags.iter().filter(|tagged| found.namespace == own.namespace && !own.tags.contains(tagged));
-        let tags: Vec<String> = lost.take(5).map(|tagged| tagged.tag.escape_debug().to_string()).collect();
+        let lost_tags = stored_claim
+            .tags
+            .iter()
+            .filter(|tagged| stored_claim.namespace == own_claim.namespace && !own_claim.tags.contains(tagged));
+        let tags: Vec<String> = lost_tags.take(5).map(|tagged| tagged.tag.escape_debug().to_string()).collect();
         let loss = if tags.is_empty() { String::new() } else { format!(" and give up the tags {}", tags.join(", ")) };
         let adoption = match conflict {
             Conflict::Ahead if is_same_fleet => {
@@ -275,7 +280,10 @@ impl Token {
             }
             _ => "",
         };
-        format!("{place} {whose}{adoption}{OVERWRITE_ADVICE}{loss}, sync to it with --take-over; otherwise {elsewhere}")
+        format!(
+            "{place} {ownership}{adoption}{OVERWRITE_ADVICE}{loss}, sync to it with --take-over; \
+             otherwise {alternative}"
+        )
     }
 }
 

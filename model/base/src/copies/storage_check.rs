@@ -52,20 +52,21 @@ impl CheckReport {
     /// Explains why the store is not usable: the missing permissions, one other failure of a required call, and any
     /// files left behind. `None` if there is no problem.
     pub fn problem(&self) -> Option<String> {
-        let unmet = || self.calls.iter().filter(|call| call.required && call.outcome != Outcome::Ok);
-        let mut missing: Vec<&str> = unmet().filter_map(|call| call.permission.as_deref()).collect();
-        missing.sort_unstable();
-        missing.dedup();
+        let unmet_calls = || self.calls.iter().filter(|call| call.required && call.outcome != Outcome::Ok);
+        let mut missing_permissions: Vec<&str> = unmet_calls().filter_map(|call| call.permission.as_deref()).collect();
+        missing_permissions.sort_unstable();
+        missing_permissions.dedup();
         // Prefer a call whose failure neither a missing permission nor an earlier call explains.
-        let mut failed = unmet().find(|call| call.permission.is_none() && call.outcome != Outcome::Skipped);
-        if failed.is_none() && missing.is_empty() {
-            failed = unmet().next();
+        let mut failed_call = unmet_calls().find(|call| call.permission.is_none() && call.outcome != Outcome::Skipped);
+        if failed_call.is_none() && missing_permissions.is_empty() {
+            failed_call = unmet_calls().next();
         }
         let parts = [
-            (!missing.is_empty()).then(|| format!("missing permissions: {}", missing.join(", "))),
-            failed.map(|call| call.message.clone()),
+            (!missing_permissions.is_empty())
+                .then(|| format!("missing permissions: {}", missing_permissions.join(", "))),
+            failed_call.map(|call| call.message.clone()),
             (!self.left_behind.is_empty()).then(|| format!("could not remove {}", self.left_behind.join(", "))),
         ];
-        parts.into_iter().flatten().reduce(|all, part| format!("{all}; {part}"))
+        parts.into_iter().flatten().reduce(|text, part| format!("{text}; {part}"))
     }
 }

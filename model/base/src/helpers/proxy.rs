@@ -27,12 +27,12 @@ pub struct Proxies {
 impl Proxies {
     /// Reads the settings with a function such as `std::env::var`.
     pub fn read<E>(variable: impl Fn(&'static str) -> Result<String, E>) -> Self {
-        let first = |names: [&'static str; 2]| {
+        let first_value = |names: [&'static str; 2]| {
             let values = names.into_iter().filter_map(|name| variable(name).ok());
             values.map(|value| value.trim().to_owned()).find(|value| !value.is_empty())
         };
-        let url = |names| first(names).as_deref().map(with_scheme);
-        let exceptions = first(["NO_PROXY", "no_proxy"]).unwrap_or_default();
+        let url = |names| first_value(names).as_deref().map(with_scheme);
+        let exceptions = first_value(["NO_PROXY", "no_proxy"]).unwrap_or_default();
         Self {
             https: url(["HTTPS_PROXY", "https_proxy"]),
             http: url(["HTTP_PROXY", "http_proxy"]),
@@ -99,11 +99,11 @@ impl Exception {
             Self::Everything => true,
             // The leading zeros of the XOR are the leading bits that the two addresses share.
             Self::Network { address, prefix } => match (address, host_address) {
-                (IpAddr::V4(own), Some(IpAddr::V4(host))) => {
-                    (own.to_bits() ^ host.to_bits()).leading_zeros() >= *prefix
+                (IpAddr::V4(network), Some(IpAddr::V4(host))) => {
+                    (network.to_bits() ^ host.to_bits()).leading_zeros() >= *prefix
                 }
-                (IpAddr::V6(own), Some(IpAddr::V6(host))) => {
-                    (own.to_bits() ^ host.to_bits()).leading_zeros() >= *prefix
+                (IpAddr::V6(network), Some(IpAddr::V6(host))) => {
+                    (network.to_bits() ^ host.to_bits()).leading_zeros() >= *prefix
                 }
                 _ => false,
             },

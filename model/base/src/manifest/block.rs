@@ -356,21 +356,21 @@ impl<'a> Reader<'a> {
 
     /// Reads a LEB128 number, which must be in its shortest form. `what` names the value in errors.
     fn number(&mut self, what: &'static str) -> Result<u64, DecodeError> {
-        let at = self.at;
+        let start_offset = self.at;
         let mut value = 0u64;
         for shift in (0..64).step_by(7) {
             let byte = self.byte(what)?;
             let bits = u64::from(byte & 0x7f);
             // The tenth byte has room for one bit; a last byte of zero means that a shorter form exists.
             if (shift == 63 && bits > 1) || (byte == 0 && shift > 0) {
-                return Err(DecodeError::Number { what, at });
+                return Err(DecodeError::Number { what, at: start_offset });
             }
             value |= bits << shift;
             if byte < 0x80 {
                 return Ok(value);
             }
         }
-        Err(DecodeError::Number { what, at })
+        Err(DecodeError::Number { what, at: start_offset })
     }
 
     /// Reads length-prefixed UTF-8 text of at most `limit` bytes. `what` names the value in errors.

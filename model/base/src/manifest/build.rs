@@ -155,25 +155,29 @@ where
     pub fn push(&mut self, path: &RelativePath, entry: Entry) -> Result<(), BuildError<E>> {
         check_entry(path, &entry)?;
         let name = path.name().ok_or(BuildError::Root)?;
-        let parents = path.depth() - 1;
+        let parent_count = path.depth() - 1;
         // Count the entry's parent directories that are open already.
-        let shared = self.open[1..]
+        let open_parents = self.open[1..]
             .iter()
-            .zip(path.components().take(parents))
+            .zip(path.components().take(parent_count))
             .take_while(|(open, component)| open.name == *component)
             .count();
         // If this very directory is already open, only its mode is set. That is out of order if one of its
         // subdirectories is open too.
         if let Entry::Directory { mode } = entry
-            && shared == parents
-            && self.open.get(shared + 1).is_some_and(|o| o.name == name)
+            && open_parents == parent_count
+            && self.open.get(open_parents + 1).is_some_and(|directory| directory.name == name)
         {
-            self.open[shared + 1].mode = mode;
-            return if self.open.len() == shared + 2 { Ok(()) } else { Err(BuildError::Order { path: path.clone() }) };
+            self.open[open_parents + 1].mode = mode;
+            return if self.open.len() == open_parents + 2 {
+                Ok(())
+            } else {
+                Err(BuildError::Order { path: path.clone() })
+            };
         }
         // Close the directories that do not contain the entry, and open its missing parents.
-        self.close_to(shared + 1)?;
-        for component in path.components().skip(shared).take(parents - shared) {
+        self.close_to(open_parents + 1)?;
+        for component in path.components().skip(open_parents).take(parent_count - open_parents) {
             self.enter(path, component, /* directory */ true)?;
             self.open.push(Open::new(component));
         }

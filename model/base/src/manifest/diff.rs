@@ -221,8 +221,8 @@ impl Differences {
     /// Returns how the entry at `path` has changed between the two trees, if it has. If its subtrees differ, they are
     /// also pushed on the stack, to be compared next.
     fn entries(&mut self, path: &RelativePath, before: Option<PageEntry>, after: Option<PageEntry>) -> Option<Change> {
-        let entry = |side: &Option<PageEntry>| side.as_ref().map(|entry| entry.item.entry());
-        let change = match (entry(&before), entry(&after)) {
+        let entry_of = |side: &Option<PageEntry>| side.as_ref().map(|entry| entry.item.entry());
+        let change = match (entry_of(&before), entry_of(&after)) {
             (Some(before), None) => Some(Change::Removed(before)),
             (None, Some(after)) => Some(Change::Added(after)),
             (Some(before), Some(after)) => {
@@ -231,12 +231,12 @@ impl Differences {
             }
             (None, None) => None,
         };
-        let below = |side: &Option<PageEntry>| match side {
+        let subtree = |side: &Option<PageEntry>| match side {
             Some(PageEntry { item: Item::Directory { block, .. }, .. }) => Some(*block),
             _ => None,
         };
-        let left = below(&before);
-        let right = below(&after);
+        let left = subtree(&before);
+        let right = subtree(&after);
         if left.map(|block| block.hash) != right.map(|block| block.hash) {
             let cursor =
                 |side: Option<BlockRef>| side.map_or_else(Cursor::empty, |block| Cursor::new(block.hash, block.totals));

@@ -20,28 +20,28 @@ pub fn resolve<G: Fn(&BlockHash) -> Option<Bytes>>(
     path: &RelativePath,
     get: &G,
 ) -> Result<Option<RelativePath>, ReadError> {
-    // `rest` is a stack of the components still to follow, and `at` is the path resolved so far.
-    let mut rest: Vec<String> = path.components().rev().map(str::to_owned).collect();
-    let mut at = RelativePath::root();
-    let mut links = 0;
-    while let Some(name) = rest.pop() {
-        let next = match name.as_str() {
+    // A stack, with the next component to follow on top.
+    let mut remaining_components: Vec<String> = path.components().rev().map(str::to_owned).collect();
+    let mut resolved_path = RelativePath::root();
+    let mut links_followed = 0;
+    while let Some(name) = remaining_components.pop() {
+        let next_path = match name.as_str() {
             "" | "." => continue,
-            ".." => at.parent(),
-            name => at.join(name).ok(),
+            ".." => resolved_path.parent(),
+            name => resolved_path.join(name).ok(),
         };
-        let Some(next) = next else { return Ok(None) };
-        match lookup(root, &next, get)? {
-            Some(Item::Symlink { target }) if links < MAX_LINKS && !target.starts_with('/') => {
-                links += 1;
-                rest.extend(target.rsplit('/').map(str::to_owned));
+        let Some(next_path) = next_path else { return Ok(None) };
+        match lookup(root, &next_path, get)? {
+            Some(Item::Symlink { target }) if links_followed < MAX_LINKS && !target.starts_with('/') => {
+                links_followed += 1;
+                remaining_components.extend(target.rsplit('/').map(str::to_owned));
             }
-            Some(Item::Directory { .. }) => at = next,
-            Some(Item::File(_)) if rest.is_empty() => at = next,
+            Some(Item::Directory { .. }) => resolved_path = next_path,
+            Some(Item::File(_)) if remaining_components.is_empty() => resolved_path = next_path,
             _ => return Ok(None),
         }
     }
-    Ok(Some(at))
+    Ok(Some(resolved_path))
 }
 
 /// Returns link-free paths whose subtrees hold everything that can be reached at or below `paths`, including through
@@ -51,22 +51,24 @@ pub fn reachable<G: Fn(&BlockHash) -> Option<Bytes>>(
     paths: &[RelativePath],
     get: &G,
 ) -> Result<BTreeSet<RelativePath>, ReadError> {
-    let mut pending = paths.to_vec();
-    let mut reached = BTreeSet::new();
-    while let Some(path) = pending.pop() {
+    let mut pending_paths = paths.to_vec();
+    let mut reached_paths = BTreeSet::new();
+    while let Some(path) = pending_paths.pop() {
         let Some(path) = resolve(root, &path, get)? else { continue };
         // A path at or below one that was already reached adds nothing. This also ends loops of links.
-        if std::iter::successors(Some(path.clone()), RelativePath::parent).any(|above| reached.contains(&above)) {
+        if std::iter::successors(Some(path.clone()), RelativePath::parent)
+            .any(|ancestor| reached_paths.contains(&ancestor))
+        {
             continue;
         }
         if let Some(Item::Directory { block, .. }) = lookup(root, &path, get)? {
             for step in walk(block.hash.into(), get) {
-                if let (below, Entry::Symlink { .. }) = step? {
-                    pending.extend(path.join_path(&below).ok());
+                if let (link_path, Entry::Symlink { .. }) = step? {
+                    pending_paths.extend(path.join_path(&link_path).ok());
                 }
             }
         }
-        reached.insert(path);
+        reached_paths.insert(path);
     }
-    Ok(reached)
+    Ok(reached_paths)
 }

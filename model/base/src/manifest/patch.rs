@@ -68,50 +68,52 @@ pub fn removal(
     Ok(edits)
 }
 
-/// Applies `edits` to the directory that `old` reads, and returns the top block of the result. The directory's path has
-/// `depth` components, and all edits are below it.
+/// Applies `edits` to the directory that `old_entries` reads, and returns the top block of the result. The directory's
+/// path has `depth` components, and all edits are below it.
 fn directory<E: std::error::Error + 'static>(
-    mut old: Cursor,
+    mut old_entries: Cursor,
     edits: &[Edit],
     depth: usize,
     get: &impl Fn(&BlockHash) -> Option<Bytes>,
     sink: &impl Fn(BlockHash, Vec<u8>) -> Result<(), E>,
 ) -> Result<BlockRef, PatchError<E>> {
-    let mut new = TreeBuilder::new(sink);
+    let mut builder = TreeBuilder::new(sink);
     // Each group has the edits at or below one entry of this directory.
     for group in edits.chunk_by(|one, other| name_at(one, depth) == name_at(other, depth)) {
         let name = name_at(&group[0], depth);
-        let before = copy_until(Some(name), &mut old, &mut new, get)?;
+        let old_item = copy_until(Some(name), &mut old_entries, &mut builder, get)?;
         // Separate the edit of the entry itself, if there is one, from the edits below it.
-        let (entry, below) = match group {
-            [(path, entry), below @ ..] if path.depth() == depth + 1 => {
+        let (entry, edits_below) = match group {
+            [(path, entry), edits_below @ ..] if path.depth() == depth + 1 => {
                 entry.iter().try_for_each(|entry| check_entry::<E>(path, entry))?;
-                (entry.clone(), below)
+                (entry.clone(), edits_below)
             }
-            below => (before.as_ref().map(Item::entry), below),
+            edits_below => (old_item.as_ref().map(Item::entry), edits_below),
         };
         // The blocks of the subdirectory: reused if no edit is below it, and otherwise patched or built.
-        let contents = match before {
-            Some(Item::Directory { block, .. }) if below.is_empty() => Some(block),
+        let contents = match old_item {
+            Some(Item::Directory { block, .. }) if edits_below.is_empty() => Some(block),
             Some(Item::Directory { block, .. }) => {
-                Some(directory(Cursor::new(block.hash, block.totals), below, depth + 1, get, sink)?)
+                Some(directory(Cursor::new(block.hash, block.totals), edits_below, depth + 1, get, sink)?)
             }
-            _ if below.is_empty() && !entry.as_ref().is_some_and(Entry::is_directory) => None,
-            _ => Some(directory(Cursor::empty(), below, depth + 1, get, sink)?),
+            _ if edits_below.is_empty() && !entry.as_ref().is_some_and(Entry::is_directory) => None,
+            _ => Some(directory(Cursor::empty(), edits_below, depth + 1, get, sink)?),
         };
         // Build the new entry. A removed directory that still has contents stays, with the default mode.
-        let non_empty = contents.filter(|block| block.totals != Totals::default());
+        let non_empty_contents = contents.filter(|block| block.totals != Totals::default());
         let item = match entry {
             Some(Entry::Directory { mode }) => contents.map(|block| Item::Directory { block, mode }),
-            None => non_empty.map(|block| Item::Directory { block, mode: DIRECTORY_MODE }),
-            Some(_) if non_empty.is_some() => return Err(BuildError::NotADirectory { path: group[0].0.clone() }.into()),
+            None => non_empty_contents.map(|block| Item::Directory { block, mode: DIRECTORY_MODE }),
+            Some(_) if non_empty_contents.is_some() => {
+                return Err(BuildError::NotADirectory { path: group[0].0.clone() }.into());
+            }
             Some(Entry::File(file)) => Some(Item::File(file)),
             Some(Entry::Symlink { target }) => Some(Item::Symlink { target }),
         };
-        item.iter().try_for_each(|item| new.add(0, name, item))?;
+        item.iter().try_for_each(|item| builder.add(0, name, item))?;
     }
-    copy_until(None, &mut old, &mut new, get)?;
-    Ok(new.seal(0)?)
+    copy_until(None, &mut old_entries, &mut builder, get)?;
+    Ok(builder.seal(0)?)
 }
 
 /// The component of an edit's path at `depth`, counted from 0.
@@ -123,32 +125,32 @@ fn name_at((path, _): &Edit, depth: usize) -> &str {
 /// called `name`, without copying it.
 fn copy_until<E: std::error::Error + 'static>(
     name: Option<&str>,
-    old: &mut Cursor,
-    new: &mut TreeBuilder<impl FnMut(BlockHash, Vec<u8>) -> Result<(), E>>,
+    old_entries: &mut Cursor,
+    builder: &mut TreeBuilder<impl FnMut(BlockHash, Vec<u8>) -> Result<(), E>>,
     get: &impl Fn(&BlockHash) -> Option<Bytes>,
 ) -> Result<Option<Item>, PatchError<E>> {
     loop {
-        match old.peek() {
+        match old_entries.peek() {
             None => return Ok(None),
             Some(next) if name.is_some() && next.first() > name => return Ok(None),
             Some(Pending::Entry(entry)) if name == Some(&entry.name) => {
-                return Ok(old.next(get)?.map(|entry| entry.item));
+                return Ok(old_entries.next(get)?.map(|entry| entry.item));
             }
-            Some(Pending::Entry(entry)) => new.add(0, &entry.name, &entry.item)?,
+            Some(Pending::Entry(entry)) => builder.add(0, &entry.name, &entry.item)?,
             // Reuse a whole block if it ends before `name`. The last block of a level is always opened instead, because
             // it ends where the directory ends and not at a boundary.
             Some(Pending::Block { first: Some(first), level: Some(level), hash, totals })
-                if new.is_at_boundary(*level)
-                    && old.first_after_next().is_some_and(|end| name.is_none_or(|name| end <= name)) =>
+                if builder.is_at_boundary(*level)
+                    && old_entries.first_after_next().is_some_and(|end| name.is_none_or(|name| end <= name)) =>
             {
                 let block = BlockRef { hash: *hash, totals: *totals };
-                new.add_child(0, usize::from(*level), IndexEntry { first: first.clone(), block })?;
+                builder.add_child(0, usize::from(*level), IndexEntry { first: first.clone(), block })?;
             }
             Some(Pending::Block { .. }) => {
-                old.open(get)?;
+                old_entries.open(get)?;
                 continue;
             }
         }
-        old.skip();
+        old_entries.skip();
     }
 }

@@ -69,31 +69,31 @@ where
         return Ok(Some(IndexedEntry { path: RelativePath::root(), parent: 0, item }));
     }
     let mut path = RelativePath::root();
-    let mut directory = 0;
+    let mut directory_index = 0;
     let mut hash = root.block();
     // One iteration per directory along the path; `join` bounds the depth.
     loop {
-        let mut next = None;
-        let mut failed = None;
+        let mut enclosing_entry = None;
+        let mut path_error = None;
         // Find the one entry of this directory whose subtree contains the wanted index.
-        each(nodes, &hash, directory, preorder, &mut |at, entry| {
-            if preorder < at + weight(&entry.item) {
+        each(nodes, &hash, directory_index, preorder, &mut |entry_index, entry| {
+            if preorder < entry_index + weight(&entry.item) {
                 match path.join(&entry.name) {
-                    Ok(path) => next = Some((at, path, entry.item.clone())),
-                    Err(error) => failed = Some(ReadError::Path(error)),
+                    Ok(path) => enclosing_entry = Some((entry_index, path, entry.item.clone())),
+                    Err(error) => path_error = Some(ReadError::Path(error)),
                 }
             }
             ControlFlow::Break(())
         })?;
-        match (failed, next) {
+        match (path_error, enclosing_entry) {
             (Some(error), _) => return Err(error),
             (None, None) => return Ok(None),
-            (None, Some((at, path, item))) if at == preorder => {
-                return Ok(Some(IndexedEntry { path, parent: directory, item }));
+            (None, Some((entry_index, path, item))) if entry_index == preorder => {
+                return Ok(Some(IndexedEntry { path, parent: directory_index, item }));
             }
-            (None, Some((at, below, Item::Directory { block, .. }))) => {
-                path = below;
-                directory = at;
+            (None, Some((entry_index, entry_path, Item::Directory { block, .. }))) => {
+                path = entry_path;
+                directory_index = entry_index;
                 hash = block.hash;
             }
             // Only a directory spans more than one index.
@@ -108,25 +108,26 @@ where
     N: Fn(&BlockHash) -> Result<Arc<Node>, ReadError>,
 {
     let mut hash = directory.hash;
-    let mut level = None;
-    // `at` is the index of the current block's first entry. It grows by the size of everything that is skipped.
-    let mut at = preorder + 1;
+    let mut expected_level = None;
+    // `preorder_index` is the index of the current block's first entry. It grows by the size of everything that is
+    // skipped.
+    let mut preorder_index = preorder + 1;
     loop {
-        match open(nodes, &hash, level)?.as_ref() {
-            Node::Index { level: found, children } => {
+        match open(nodes, &hash, expected_level)?.as_ref() {
+            Node::Index { level: index_level, children } => {
                 // The last child whose first name is not greater than `name`.
-                let after = children.partition_point(|child| child.first.as_bytes() <= name.as_bytes());
-                let Some(chosen) = after.checked_sub(1) else { return Ok(None) };
-                at += children[..chosen].iter().map(|child| entries_of(&child.block)).sum::<u64>();
-                hash = children[chosen].block.hash;
-                level = Some(found - 1);
+                let children_up_to_name = children.partition_point(|child| child.first.as_bytes() <= name.as_bytes());
+                let Some(position) = children_up_to_name.checked_sub(1) else { return Ok(None) };
+                preorder_index += children[..position].iter().map(|child| entries_of(&child.block)).sum::<u64>();
+                hash = children[position].block.hash;
+                expected_level = Some(index_level - 1);
             }
             Node::Page(entries) => {
-                let Ok(chosen) = entries.binary_search_by(|entry| entry.name.as_bytes().cmp(name.as_bytes())) else {
+                let Ok(position) = entries.binary_search_by(|entry| entry.name.as_bytes().cmp(name.as_bytes())) else {
                     return Ok(None);
                 };
-                at += entries[..chosen].iter().map(|entry| weight(&entry.item)).sum::<u64>();
-                return Ok(Some((at, entries[chosen].item.clone())));
+                preorder_index += entries[..position].iter().map(|entry| weight(&entry.item)).sum::<u64>();
+                return Ok(Some((preorder_index, entries[position].item.clone())));
             }
         }
     }
@@ -150,36 +151,37 @@ fn entries_of(block: &BlockRef) -> u64 {
 }
 
 /// Visits the entries of the directory with top block `hash` and pre-order index `directory`. Entries whose subtrees
-/// end before the index `from` are skipped, where possible by whole blocks.
-fn each<N, V>(nodes: &N, hash: &BlockHash, directory: u64, from: u64, visit: &mut V) -> Result<(), ReadError>
+/// end before `start_index` are skipped, where possible by whole blocks.
+fn each<N, V>(nodes: &N, hash: &BlockHash, directory: u64, start_index: u64, visit: &mut V) -> Result<(), ReadError>
 where
     N: Fn(&BlockHash) -> Result<Arc<Node>, ReadError>,
     V: FnMut(u64, &PageEntry) -> ControlFlow<()>,
 {
-    let mut at = directory + 1;
+    let mut entry_index = directory + 1;
     // A stack of blocks to open: the remaining siblings along the current path.
-    let mut pending = vec![(*hash, None)];
-    while let Some((hash, level)) = pending.pop() {
+    let mut pending_blocks = vec![(*hash, None)];
+    while let Some((hash, level)) = pending_blocks.pop() {
         match open(nodes, &hash, level)?.as_ref() {
             Node::Index { level, children } => {
-                let mut skipped = 0;
+                let mut skipped_children = 0;
                 for child in children {
-                    let end = at.saturating_add(entries_of(&child.block));
-                    if end > from {
+                    let end = entry_index.saturating_add(entries_of(&child.block));
+                    if end > start_index {
                         break;
                     }
-                    at = end;
-                    skipped += 1;
+                    entry_index = end;
+                    skipped_children += 1;
                 }
-                pending.extend(children[skipped..].iter().rev().map(|child| (child.block.hash, Some(level - 1))));
+                pending_blocks
+                    .extend(children[skipped_children..].iter().rev().map(|child| (child.block.hash, Some(level - 1))));
             }
             Node::Page(entries) => {
                 for entry in entries {
-                    let end = at.saturating_add(weight(&entry.item));
-                    if end > from && visit(at, entry).is_break() {
+                    let end = entry_index.saturating_add(weight(&entry.item));
+                    if end > start_index && visit(entry_index, entry).is_break() {
                         return Ok(());
                     }
-                    at = end;
+                    entry_index = end;
                 }
             }
         }

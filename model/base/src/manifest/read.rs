@@ -125,7 +125,7 @@ impl Cursor {
         let Some(Pending::Block { .. }) = self.pending.last() else { return Ok(()) };
         let Some(Pending::Block { first, level, hash, .. }) = self.pending.pop() else { return Ok(()) };
         let misplaced = |why| ReadError::Misplaced { block: hash, why };
-        let has_expected_start = |found: Option<&str>| first.is_none() || first.as_deref() == found;
+        let has_expected_start = |first_name: Option<&str>| first.is_none() || first.as_deref() == first_name;
         match load(get, &hash)? {
             Node::Page(entries) => {
                 if level.is_some_and(|level| level != 0) {
@@ -135,22 +135,22 @@ impl Cursor {
                     return Err(misplaced("unexpected first name"));
                 }
                 // The last name must be before the next sibling's first.
-                let last = entries.last().map(|entry| entry.name.as_bytes());
-                self.check_before_next(last).map_err(misplaced)?;
+                let last_name = entries.last().map(|entry| entry.name.as_bytes());
+                self.check_before_next(last_name).map_err(misplaced)?;
                 self.pending.extend(entries.into_iter().rev().map(Pending::Entry));
             }
-            Node::Index { level: found, children } => {
-                if level.is_some_and(|level| level != found) {
+            Node::Index { level: actual_level, children } => {
+                if level.is_some_and(|level| level != actual_level) {
                     return Err(misplaced("expected an index of another level"));
                 }
                 if !has_expected_start(children.first().map(|child| child.first.as_str())) {
                     return Err(misplaced("unexpected first name"));
                 }
-                let last = children.last().map(|child| child.first.as_bytes());
-                self.check_before_next(last).map_err(misplaced)?;
+                let last_name = children.last().map(|child| child.first.as_bytes());
+                self.check_before_next(last_name).map_err(misplaced)?;
                 self.pending.extend(children.into_iter().rev().map(|IndexEntry { first, block }| Pending::Block {
                     first: Some(first),
-                    level: Some(found - 1),
+                    level: Some(actual_level - 1),
                     hash: block.hash,
                     totals: block.totals,
                 }));
@@ -236,14 +236,14 @@ pub fn list<G: Fn(&BlockHash) -> Option<Bytes>>(
     if let Some(after) = after {
         cursor.seek(after, get)?;
     }
-    let mut listed = Vec::new();
-    while listed.len() < limit {
+    let mut entries = Vec::new();
+    while entries.len() < limit {
         let Some(PageEntry { name, item }) = cursor.next(get)? else { break };
         if after != Some(name.as_str()) {
-            listed.push(Listed { name, item });
+            entries.push(Listed { name, item });
         }
     }
-    Ok(listed)
+    Ok(entries)
 }
 
 /// Every entry of a tree in path order, directories before their contents.

@@ -30,12 +30,12 @@ where
 
     /// Appends text. Every full piece is added to the tree, and the remainder waits for the next call.
     pub fn push(&mut self, text: &str) -> Result<(), BuildError<E>> {
-        let all = std::mem::take(&mut self.rest) + text;
-        let mut rest = all.as_str();
+        let pending_text = std::mem::take(&mut self.rest) + text;
+        let mut rest = pending_text.as_str();
         while rest.len() >= MAX_TARGET_BYTES {
-            let (piece, after) = rest.split_at(rest.floor_char_boundary(MAX_TARGET_BYTES));
+            let (piece, remainder) = rest.split_at(rest.floor_char_boundary(MAX_TARGET_BYTES));
             self.push_piece(piece.to_owned())?;
-            rest = after;
+            rest = remainder;
         }
         rest.clone_into(&mut self.rest);
         Ok(())

@@ -80,12 +80,16 @@ impl Place {
 
     /// Whether two places have files in common, as far as their names can tell.
     pub fn overlap(&self, other: &Self) -> Overlap {
-        let is_known = !self.server.is_empty() && !other.server.is_empty();
-        let is_same_server = is_known && self.server == other.server;
+        let are_servers_known = !self.server.is_empty() && !other.server.is_empty();
+        let is_same_server = are_servers_known && self.server == other.server;
+        if self.kind != other.kind {
+            return Overlap::No;
+        }
+        if is_same_server && self.is_nested_with(other) {
+            return Overlap::Yes;
+        }
         match self.kind {
-            _ if self.kind != other.kind => Overlap::No,
-            _ if is_same_server && self.is_nested_with(other) => Overlap::Yes,
-            StoreKind::Folder if is_known && !is_same_server => Overlap::No,
+            StoreKind::Folder if are_servers_known && !is_same_server => Overlap::No,
             // Different paths may still overlap, because any path may be a symbolic link.
             StoreKind::Folder | StoreKind::Sftp => Overlap::Possible,
             StoreKind::Bucket if !self.is_nested_with(other) => Overlap::No,
@@ -114,8 +118,10 @@ pub fn server(uri: &str, options: &BTreeMap<String, String>, is_secret: impl Fn(
         return String::new();
     };
     let option = |key: &str| options.get(key).filter(|value| !value.is_empty());
+    if is_secret("endpoint") || is_secret("connection_string") {
+        return String::new();
+    }
     match (option("endpoint"), store.default_server) {
-        _ if is_secret("endpoint") || is_secret("connection_string") => String::new(),
         (Some(endpoint), _) => canonical_server(endpoint),
         (None, DefaultServer::Host(host)) => host.to_owned(),
         (None, DefaultServer::OfAccount(domain)) => {

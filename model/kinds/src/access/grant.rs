@@ -53,8 +53,8 @@ fn split(rule: &PolicyRule) -> Vec<PolicyRule> {
                     parts.push(part);
                     continue;
                 }
-                let named = |name: &String| PolicyRule { resource_names: vec![name.clone()], ..part.clone() };
-                parts.extend(rule.resource_names.iter().map(named));
+                let with_name = |name: &String| PolicyRule { resource_names: vec![name.clone()], ..part.clone() };
+                parts.extend(rule.resource_names.iter().map(with_name));
             }
         }
         let paths = rule.non_resource_urls.iter();
@@ -63,22 +63,30 @@ fn split(rule: &PolicyRule) -> Vec<PolicyRule> {
     parts
 }
 
-/// Whether the rule `owned` allows the single permission `part`: its verb, and either its group, resource and name, or
-/// its path.
-fn covers(owned: &PolicyRule, part: &PolicyRule) -> bool {
-    let covers_names = owned.resource_names.is_empty()
-        || (!part.resource_names.is_empty() && part.resource_names.iter().all(|n| owned.resource_names.contains(n)));
-    part.verbs.iter().all(|verb| has(&owned.verbs, verb))
-        && part.api_groups.iter().all(|group| has(&owned.api_groups, group))
-        && part
+/// Whether `rule` allows the single `permission`: its verb, and either its group, resource and name, or its path.
+fn covers(rule: &PolicyRule, permission: &PolicyRule) -> bool {
+    let covers_verbs = permission.verbs.iter().all(|verb| has(&rule.verbs, verb));
+    let covers_groups = permission.api_groups.iter().all(|group| has(&rule.api_groups, group));
+    let covers_resources = || {
+        permission
             .resources
             .iter()
-            .all(|requested| owned.resources.iter().any(|pattern| covers_resource(pattern, requested)))
-        && (part.resources.is_empty() || covers_names)
-        && part
+            .all(|requested| rule.resources.iter().any(|pattern| covers_resource(pattern, requested)))
+    };
+    let covers_names = rule.resource_names.is_empty()
+        || (!permission.resource_names.is_empty()
+            && permission.resource_names.iter().all(|name| rule.resource_names.contains(name)));
+    let covers_paths = || {
+        permission
             .non_resource_urls
             .iter()
-            .all(|path| owned.non_resource_urls.iter().any(|pattern| path_matches(pattern, path)))
+            .all(|path| rule.non_resource_urls.iter().any(|pattern| path_matches(pattern, path)))
+    };
+    covers_verbs
+        && covers_groups
+        && covers_resources()
+        && (permission.resources.is_empty() || covers_names)
+        && covers_paths()
 }
 
 /// Whether the resource pattern `known` matches everything that `requested` matches.

@@ -61,9 +61,9 @@ pub struct Holder<'a> {
 
 /// Finds the datasets whose source or copy contains the folder or URI `place`, the innermost first.
 ///
-/// Folders of the clusters in `elsewhere` are ignored, because those clusters are on other machines than the caller's.
-pub fn holders<'a>(datasets: &'a [Dataset], place: &Uri, elsewhere: &[&str]) -> Vec<Holder<'a>> {
-    let mut found = Vec::new();
+/// Folders of `remote_clusters` are ignored, because those clusters are on other machines than the caller's.
+pub fn holders<'a>(datasets: &'a [Dataset], place: &Uri, remote_clusters: &[&str]) -> Vec<Holder<'a>> {
+    let mut holders = Vec::new();
     for (dataset, status) in datasets.iter().filter_map(|dataset| Some((dataset, dataset.status.as_ref()?))) {
         // Describe each source and copy as (URI, cluster, directory in the dataset, whether it is a copy).
         let sources = dataset.readable_sources().into_iter();
@@ -72,22 +72,24 @@ pub fn holders<'a>(datasets: &'a [Dataset], place: &Uri, elsewhere: &[&str]) -> 
             .homes
             .iter()
             .filter_map(|copy| Some((Uri::parse(&copy.uri).ok()?, Some(&*copy.cluster), String::new(), true)));
-        for (top, cluster, directory, is_copy) in sources.chain(copies).filter(|(top, ..)| top.contains(place)) {
-            if top.is_folder() && cluster.is_some_and(|cluster| elsewhere.contains(&cluster)) {
+        for (root_uri, cluster, directory, is_copy) in
+            sources.chain(copies).filter(|(root_uri, ..)| root_uri.contains(place))
+        {
+            if root_uri.is_folder() && cluster.is_some_and(|cluster| remote_clusters.contains(&cluster)) {
                 continue;
             }
-            let below = &place.path()[top.path().len()..];
+            let path_below_root = &place.path()[root_uri.path().len()..];
             let holder = |path: &str| Holder { dataset: &dataset.metadata.name, path: path.to_owned(), is_copy };
-            if below.is_empty() && status.files == 1 {
+            if path_below_root.is_empty() && status.files == 1 {
                 // The source may be this single file, whose path in the dataset is then its name.
-                found.push(holder(place.path().rsplit('/').next().unwrap_or_default()));
+                holders.push(holder(place.path().rsplit('/').next().unwrap_or_default()));
             }
-            let path = format!("{}/{}", directory.trim_matches('/'), below.trim_matches('/'));
-            found.push(holder(path.trim_matches('/')));
+            let path = format!("{}/{}", directory.trim_matches('/'), path_below_root.trim_matches('/'));
+            holders.push(holder(path.trim_matches('/')));
         }
     }
-    found.sort_by_key(|holder| holder.path.matches('/').count());
-    found
+    holders.sort_by_key(|holder| holder.path.matches('/').count());
+    holders
 }
 
 /// Values that must not be printed.

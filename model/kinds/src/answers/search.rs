@@ -100,17 +100,17 @@ pub fn texts(dataset: &Dataset, contents: Option<&Contents>) -> Vec<(Field, Stri
         vec![(Field::Name, meta.name.clone()), (Field::FullName, format!("{}/{}", meta.namespace, meta.name))];
     // For Fluvial's own keys, only the value is searched. Otherwise a search for "description" would find every dataset
     // that has a description annotation.
-    let pair = |key: &str, value: &str| {
+    let searchable_text = |key: &str, value: &str| {
         if key.starts_with("fluvial.io/") { value.to_owned() } else { format!("{key}={value}") }
     };
-    texts.extend(meta.labels.iter().map(|(key, value)| (Field::Label, pair(key, value))));
+    texts.extend(meta.labels.iter().map(|(key, value)| (Field::Label, searchable_text(key, value))));
     for (key, value) in shown_annotations(meta) {
         match key.as_str() {
             DESCRIPTION => texts.push((Field::Description, value.clone())),
             OWNER => texts.push((Field::Owner, value.clone())),
             // These annotations only trigger actions, such as a rescan, and say nothing about the dataset.
             _ if key.starts_with("fluvial.io/") && key.ends_with("-requested") => {}
-            _ => texts.push((Field::Annotation, pair(key, value))),
+            _ => texts.push((Field::Annotation, searchable_text(key, value))),
         }
     }
     texts.extend(meta.creator().map(|creator| (Field::Owner, creator.to_owned())));
@@ -233,28 +233,35 @@ impl Query {
     /// A dataset's score and its best matches. `None` unless every word matches one of the texts. Each word adds the
     /// score of its best match.
     pub fn rank(&self, texts: &[(Field, String)]) -> Option<(u32, Vec<Match>)> {
-        let folded: Vec<String> = texts.iter().map(|(_, text)| fold(text)).collect();
-        let mut total = 0;
+        let folded_texts: Vec<String> = texts.iter().map(|(_, text)| fold(text)).collect();
+        let mut total_score = 0;
         // Both lists hold matches as (score, index in `texts`, word).
-        let mut best = Vec::new();
-        let mut others = Vec::new();
+        let mut best_matches = Vec::new();
+        let mut other_matches = Vec::new();
         for word in &self.0 {
-            let score = |(at, (field, _)): (usize, &(Field, String))| {
-                let quality = word.quality(&folded[at]).filter(|_| word.applies_to(*field))?;
-                Some((field.weight() * quality, at, word))
+            let score = |(index, (field, _)): (usize, &(Field, String))| {
+                let quality = word.quality(&folded_texts[index]).filter(|_| word.applies_to(*field))?;
+                Some((field.weight() * quality, index, word))
             };
-            let mut found: Vec<_> = texts.iter().enumerate().filter_map(score).collect();
-            found.sort_by_key(|(score, at, _)| (std::cmp::Reverse(*score), *at));
-            total += found.first()?.0;
-            best.push(found.remove(0));
+            let mut word_matches: Vec<_> = texts.iter().enumerate().filter_map(score).collect();
+            word_matches.sort_by_key(|(score, index, _)| (std::cmp::Reverse(*score), *index));
+            total_score += word_matches.first()?.0;
+            best_matches.push(word_matches.remove(0));
             // Leave out further matches in a source's URI, because the URI usually just repeats the dataset's name.
-            others.extend(found.into_iter().filter(|(_, at, _)| texts[*at].0 != Field::Source).take(MAX_MATCHES));
+            other_matches.extend(
+                word_matches.into_iter().filter(|(_, index, _)| texts[*index].0 != Field::Source).take(MAX_MATCHES),
+            );
         }
         // Show each word's best match first and then the others, but no text twice.
-        let mut shown = std::collections::BTreeSet::new();
-        let places = best.into_iter().chain(others).filter(|(_, at, _)| shown.insert(*at)).take(MAX_MATCHES);
-        let matches = places.map(|(_, at, word)| Match { field: texts[at].0, text: excerpt(&texts[at].1, word) });
-        Some((total, matches.collect()))
+        let mut shown_indexes = std::collections::BTreeSet::new();
+        let shown_matches = best_matches
+            .into_iter()
+            .chain(other_matches)
+            .filter(|(_, index, _)| shown_indexes.insert(*index))
+            .take(MAX_MATCHES);
+        let matches =
+            shown_matches.map(|(_, index, word)| Match { field: texts[index].0, text: excerpt(&texts[index].1, word) });
+        Some((total_score, matches.collect()))
     }
 }
 
@@ -264,16 +271,16 @@ fn excerpt(text: &str, word: &Word) -> String {
     let folded = fold(line);
     // The position in the folded line is used for the original line, since folding rarely changes the number of
     // characters.
-    let at = folded[..word.find(&folded).unwrap_or(0)].chars().count();
+    let match_position = folded[..word.find(&folded).unwrap_or(0)].chars().count();
     let length = line.chars().count();
-    let start = at.saturating_sub(CONTEXT).min(length.saturating_sub(3 * CONTEXT));
-    let shown: String = line
+    let start = match_position.saturating_sub(CONTEXT).min(length.saturating_sub(3 * CONTEXT));
+    let shown_text: String = line
         .chars()
         .skip(start)
         .take(3 * CONTEXT)
         .map(|character| if character.is_control() { ' ' } else { character })
         .collect();
-    format!("{}{shown}{}", if start > 0 { "…" } else { "" }, if start + 3 * CONTEXT < length { "…" } else { "" })
+    format!("{}{shown_text}{}", if start > 0 { "…" } else { "" }, if start + 3 * CONTEXT < length { "…" } else { "" })
 }
 
 /// The parameters of the API route `search`.

@@ -176,19 +176,19 @@ fn source_state(status: &DatasetStatus) -> &str {
 /// The one row of `copies` for all of a dataset's sources. `None` before the first scan, or if the source is itself one
 /// of the copies.
 fn of_sources(dataset: &Dataset, status: &DatasetStatus) -> Option<Row> {
-    let first = dataset.sources().first()?;
+    let first_source = dataset.sources().first()?;
     let root = status.scanned_root.as_ref()?;
     // After a sync, `scanned_root` is the root of the sync's listing, which is not the root of any version. Use the
     // root of the version with that listing instead.
-    let listed = status.version_at_sources().filter(|version| !version.has_root(root));
-    let copy = row_for_root(&dataset.metadata, status, listed.map_or(root, |version| &version.root));
+    let listed_version = status.version_at_sources().filter(|version| !version.has_root(root));
+    let source_row = row_for_root(&dataset.metadata, status, listed_version.map_or(root, |version| &version.root));
     // If the source is itself one of the copies, it gets no separate row, so that it is not counted twice.
-    let is_same = |dataset_copy: &DatasetCopy| {
+    let is_the_source = |dataset_copy: &DatasetCopy| {
         dataset_copy.state == CopyState::Ready
-            && status.version_of(&dataset_copy.root).map(|version| version.number) == copy.version
+            && status.version_of(&dataset_copy.root).map(|version| version.number) == source_row.version
             && dataset.has_source_in(dataset_copy)
     };
-    if status.homes.iter().any(is_same) {
+    if status.homes.iter().any(is_the_source) {
         return None;
     }
     Some(copy_row(&StoredCopy {
@@ -196,10 +196,10 @@ fn of_sources(dataset: &Dataset, status: &DatasetStatus) -> Option<Row> {
         state: source_state(status),
         outage: status.source_outage.as_deref(),
         cluster: status.source_cluster.as_deref().unwrap_or_default(),
-        uri: &first.mount_point,
-        stored_bytes: copy.bytes,
+        uri: &first_source.mount_point,
+        stored_bytes: source_row.bytes,
         time: status.scanned_time,
-        ..copy
+        ..source_row
     }))
 }
 
@@ -213,12 +213,12 @@ pub(super) fn of_dataset(dataset: &Dataset, status: &DatasetStatus) -> Vec<Row> 
             .iter()
             .map(|place| outside_row(&dataset.metadata.namespace, &dataset.metadata.name, place, None)),
     );
-    let distinct = dataset.distinct_copies();
+    let distinct_copies = dataset.distinct_copies();
     for copy in &status.homes {
         rows.push(home_row(&dataset.metadata, copy));
         let is_source = dataset.has_source_in(copy);
         // A copy that only duplicates another one gets no row in `copies`, so that it is not counted twice.
-        if !is_source && copy.state != CopyState::Removing && !distinct.contains(&copy) {
+        if !is_source && copy.state != CopyState::Removing && !distinct_copies.contains(&copy) {
             continue;
         }
         // A copy that serves as the source shows the source's problem, if it has none of its own.
@@ -237,17 +237,19 @@ pub(super) fn of_dataset(dataset: &Dataset, status: &DatasetStatus) -> Vec<Row> 
         };
         // One row for the version that the copy has now.
         let kind = if copy.mirror { "mirror" } else { "home" };
-        let own = row_in_copy(kind, copy.root.as_str(), copy.bytes.saturating_add(copy.kept_bytes));
+        let current_row = row_in_copy(kind, copy.root.as_str(), copy.bytes.saturating_add(copy.kept_bytes));
         let files = Some(copy.files);
         let bytes = Some(copy.bytes);
         let time = Some(copy.verified_time);
-        rows.push(copy_row(&StoredCopy { files, bytes, time, ..own }));
+        rows.push(copy_row(&StoredCopy { files, bytes, time, ..current_row }));
         // One row for each earlier version that it keeps. Their space is counted in the row above.
         for root in copy.kept.iter().filter(|root| **root != copy.root) {
-            let state = match copy.state {
-                _ if copy.outage.is_some() || copy.state == CopyState::Removing => copy.state_name(),
-                _ if copy.holds_whole(root) => CopyState::Ready.as_str(),
-                _ => CopyState::Damaged.as_str(),
+            let state = if copy.outage.is_some() || copy.state == CopyState::Removing {
+                copy.state_name()
+            } else if copy.holds_whole(root) {
+                CopyState::Ready.as_str()
+            } else {
+                CopyState::Damaged.as_str()
             };
             rows.push(copy_row(&StoredCopy { state, ..row_in_copy("kept", root.as_str(), 0) }));
         }
@@ -280,7 +282,7 @@ pub(super) fn of_orphan(value: &[u8]) -> Vec<Row> {
 ///
 /// Anyone who may see a dataset sees its rows, so they reveal nothing about the repository except its name.
 pub(super) fn of_repository(repository: &BackupRepository) -> Vec<Row> {
-    let row = |snapshot: &SnapshotInfo| {
+    let snapshot_row = |snapshot: &SnapshotInfo| {
         let (namespace, dataset) = snapshot.dataset.split_once('/')?;
         Some(copy_row(&StoredCopy {
             namespace,
@@ -297,7 +299,7 @@ pub(super) fn of_repository(repository: &BackupRepository) -> Vec<Row> {
             ..StoredCopy::default()
         }))
     };
-    let outside = |snapshot: &SnapshotInfo| {
+    let ungranted_row = |snapshot: &SnapshotInfo| {
         let (namespace, dataset) = snapshot.dataset.split_once('/')?;
         let reason = repository.status.as_ref()?.outside.get(namespace)?.clone();
         let place = OutsidePlace {
@@ -309,5 +311,5 @@ pub(super) fn of_repository(repository: &BackupRepository) -> Vec<Row> {
         Some(outside_row(namespace, dataset, &place, Some((&repository.metadata.name, &snapshot.id))))
     };
     let snapshots = || repository.status.iter().flat_map(|status| &status.snapshots);
-    snapshots().filter_map(row).chain(snapshots().filter_map(outside)).collect()
+    snapshots().filter_map(snapshot_row).chain(snapshots().filter_map(ungranted_row)).collect()
 }

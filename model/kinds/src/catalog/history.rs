@@ -93,19 +93,21 @@ fn makers<'a>(status: &'a DatasetStatus, version: &'a Version) -> impl Iterator<
     ancestors.chain([version]).flat_map(|made| made.made_by.iter().map(|producer| (producer, made.number)))
 }
 
-/// The rows of a dataset's versions and their lineage. `other` is the status before or after an update; versions that
-/// are identical there are left out, since their rows do not change.
-pub(super) fn of_dataset(meta: &ObjectMeta, status: &DatasetStatus, other: &DatasetStatus) -> Vec<Row> {
+/// The rows of a dataset's versions and their lineage. `other_status` is the status before or after an update; versions
+/// that are identical there are left out, since their rows do not change.
+pub(super) fn of_dataset(meta: &ObjectMeta, status: &DatasetStatus, other_status: &DatasetStatus) -> Vec<Row> {
     // The binary search needs sorted versions, but a user who may write the status can store any list. If either is
     // unsorted, no version is left out.
-    let are_sorted = [status, other].iter().all(|status| status.versions.is_sorted_by(|a, b| a.number < b.number));
-    let others = if are_sorted { other.versions.as_slice() } else { &[] };
+    let are_sorted =
+        [status, other_status].iter().all(|status| status.versions.is_sorted_by(|a, b| a.number < b.number));
+    let other_versions = if are_sorted { other_status.versions.as_slice() } else { &[] };
     let mut rows = Vec::new();
     for version in &status.versions {
         let is_current = version.number == status.version;
-        let found = others.binary_search_by_key(&version.number, |version| version.number);
-        let is_same = found.is_ok_and(|at| others[at] == *version) && is_current == (version.number == other.version);
-        if is_same && makers(status, version).eq(makers(other, version)) {
+        let position = other_versions.binary_search_by_key(&version.number, |version| version.number);
+        let is_same = position.is_ok_and(|index| other_versions[index] == *version)
+            && is_current == (version.number == other_status.version);
+        if is_same && makers(status, version).eq(makers(other_status, version)) {
             continue;
         }
         rows.push(version_row(meta, version, is_current));

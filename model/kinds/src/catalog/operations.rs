@@ -202,8 +202,8 @@ pub(super) fn of_restore(restore: &DataRestore) -> Vec<Row> {
 /// A migration's row in `operations` and, while it follows its source, its row in `syncs`.
 pub(super) fn of_migration(migration: &DataMigrate) -> Vec<Row> {
     let status = migration.status.as_ref();
-    let unplanned = MigratePlan::default();
-    let plan = status.and_then(|status| status.plan.as_ref()).unwrap_or(&unplanned);
+    let empty_plan = MigratePlan::default();
+    let plan = status.and_then(|status| status.plan.as_ref()).unwrap_or(&empty_plan);
     let details = Details {
         dataset: migration.dataset().map_or("", |(_, name)| name),
         from: &plan.from_cluster,
@@ -231,8 +231,8 @@ pub(super) fn of_process(process: &DataProcess) -> Vec<Row> {
     let Some(status) = &process.status else { return of_operation(process, &details) };
     // Find the version of its main dataset that the job read. The namespace is empty unless the job names one.
     let (namespace, name) = claim.shared().unwrap_or(("", &claim.dataset));
-    let read = status.inputs.iter().find(|input| input.namespace == namespace && input.dataset == name);
-    let (version, root) = read.map(|input| (input.version, input.root.as_str())).unzip();
+    let main_input = status.inputs.iter().find(|input| input.namespace == namespace && input.dataset == name);
+    let (version, root) = main_input.map(|input| (input.version, input.root.as_str())).unzip();
     let details = Details { version, root, inputs: &status.inputs, outputs: &status.outputs, ..details };
     let mut rows = of_operation(process, &details);
     rows.extend(history::of_process(&process.metadata, status));

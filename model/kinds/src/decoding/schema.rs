@@ -91,11 +91,11 @@ fn collapse_choice(fields: &mut Map<String, Value>) {
         // If only one alternative remains besides `null`, merge its keywords into this schema.
         let is_null =
             |choice: &&Value| choice.get("enum") == Some(&json!([null])) || choice.get("type") == Some(&json!("null"));
-        let non_null: Vec<Value> = choices.iter().filter(|choice| !is_null(choice)).cloned().collect();
-        if let [Value::Object(only)] = non_null.as_slice() {
-            let only = only.clone();
+        let non_null_choices: Vec<Value> = choices.iter().filter(|choice| !is_null(choice)).cloned().collect();
+        if let [Value::Object(only_choice)] = non_null_choices.as_slice() {
+            let only_choice = only_choice.clone();
             fields.remove(key);
-            for (name, value) in only {
+            for (name, value) in only_choice {
                 fields.entry(name).or_insert(value);
             }
             collapse_choice(fields);

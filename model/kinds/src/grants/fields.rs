@@ -196,7 +196,7 @@ impl NeedCollector<'_> {
             let value = reference.strip_prefix("parameters.").and_then(|name| flow["parameters"][name].as_str());
             Some(value.unwrap_or(UNKNOWN).to_owned())
         };
-        let mut collected = std::mem::take(&mut self.needs);
+        let mut collected_needs = std::mem::take(&mut self.needs);
         let mut bytes_left = fluvial_base::limits::MAX_BODY;
         for step in items(&flow["steps"]) {
             let Ok(spec) = substitution::fill(&step["spec"], &lookup) else { continue };
@@ -205,12 +205,12 @@ impl NeedCollector<'_> {
             // `self.needs` now holds only this step's needs.
             for need in std::mem::take(&mut self.needs) {
                 let need_text = format!("{need:?}");
-                if !need_text.contains(UNKNOWN) && need_text.len() <= bytes_left && collected.insert(need) {
+                if !need_text.contains(UNKNOWN) && need_text.len() <= bytes_left && collected_needs.insert(need) {
                     bytes_left -= need_text.len();
                 }
             }
         }
-        self.needs = collected;
+        self.needs = collected_needs;
     }
 
     /// Collects the `hostPath` volumes and path options anywhere in a runtime or a job. The path of a cache tier needs

@@ -112,36 +112,36 @@ impl Causes {
     /// Returns the `KEPT` most serious causes, each with its advice. Failures come first, then entries that were left
     /// out, then the rest; within each group, the most frequent come first.
     pub(super) fn gravest(self) -> Vec<ReportedCause> {
-        let mut all: Vec<_> = self.0.into_iter().map(|((reason, _), cause)| (reason, cause)).collect();
-        all.sort_by_key(|(reason, cause)| (!reason.is_failure(), !reason.is_left_out(), Reverse(cause.count)));
-        all.truncate(KEPT);
+        let mut causes: Vec<_> = self.0.into_iter().map(|((reason, _), cause)| (reason, cause)).collect();
+        causes.sort_by_key(|(reason, cause)| (!reason.is_failure(), !reason.is_left_out(), Reverse(cause.count)));
+        causes.truncate(KEPT);
         // Each remedy is shown only once, with the first cause that it applies to.
-        let mut advised = Vec::new();
-        for (reason, cause) in &mut all {
+        let mut advised_kinds = Vec::new();
+        for (reason, cause) in &mut causes {
             let kind = (*reason, cause.has_escaped_name());
-            if !advised.contains(&kind) {
+            if !advised_kinds.contains(&kind) {
                 cause.remedy = cause.usual_remedy(*reason);
-                advised.extend((!cause.remedy.is_empty()).then_some(kind));
+                advised_kinds.extend((!cause.remedy.is_empty()).then_some(kind));
             }
         }
-        all.into_iter().map(|(_, cause)| cause).collect()
+        causes.into_iter().map(|(_, cause)| cause).collect()
     }
 }
 
 /// A message without its quoted names and its numbers, so that all rows with the same cause get the same text.
 fn without_particulars(message: &str) -> String {
     let mut rest = message.chars();
-    let mut general = String::new();
+    let mut general_text = String::new();
     let mut is_quoted = false;
-    while let Some(next) = rest.next() {
-        match next {
+    while let Some(character) = rest.next() {
+        match character {
             '\\' if is_quoted => _ = rest.next(),
             '"' => is_quoted = !is_quoted,
-            _ if is_quoted || next.is_ascii_digit() => {}
-            _ => general.push(next),
+            _ if is_quoted || character.is_ascii_digit() => {}
+            _ => general_text.push(character),
         }
     }
-    shortened(&general, MAX_MESSAGE_BYTES)
+    shortened(&general_text, MAX_MESSAGE_BYTES)
 }
 
 fn shortened(text: &str, limit: usize) -> String {

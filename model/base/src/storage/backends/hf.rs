@@ -20,26 +20,23 @@ impl RepositoryPath {
     /// Parses `[KIND/]OWNER/NAME[@REVISION]/PATH`, the part of a URI after `hf://`. The defaults are `models` and
     /// `main`. Returns `None` if the text is invalid.
     pub fn parse(text: &str) -> Option<Self> {
-        let all: Vec<&str> = text.strip_suffix('/').unwrap_or(text).split('/').collect();
-        let kind = ["models", "datasets", "spaces"].into_iter().find(|kind| *kind == all[0]);
-        let parts = &all[usize::from(kind.is_some())..];
+        let segments: Vec<&str> = text.strip_suffix('/').unwrap_or(text).split('/').collect();
+        let kind = ["models", "datasets", "spaces"].into_iter().find(|kind| *kind == segments[0]);
+        let parts = &segments[usize::from(kind.is_some())..];
         // The repository is `OWNER/NAME`, unless the first part has the revision and so is a bare `NAME`.
-        let (named, mut below) = parts.split_at(if parts.first()?.contains('@') { 1 } else { parts.len().min(2) });
-        let named = named.join("/");
-        let (id, revision) = named.split_once('@').unwrap_or((&named, "main"));
+        let (repository, mut path_parts) =
+            parts.split_at(if parts.first()?.contains('@') { 1 } else { parts.len().min(2) });
+        let repository = repository.join("/");
+        let (id, revision) = repository.split_once('@').unwrap_or((&repository, "main"));
         let mut revision = revision.to_owned();
         // The revisions `refs/pr/N` and `refs/convert/NAME` may have unencoded slashes, so they take two more parts.
-        if let ("refs", [group @ ("pr" | "convert"), name, rest @ ..]) = (revision.as_str(), below) {
+        if let ("refs", [group @ ("pr" | "convert"), name, rest @ ..]) = (revision.as_str(), path_parts) {
             revision = format!("refs/{group}/{name}");
-            below = rest;
+            path_parts = rest;
         }
         let is_segment = |part: &str| !matches!(part, "" | "." | "..");
-        (id.split('/').all(is_name) && is_segment(&revision) && below.iter().copied().all(is_segment)).then(|| Self {
-            kind: kind.unwrap_or("models"),
-            id: id.to_owned(),
-            revision,
-            path: below.join("/"),
-        })
+        (id.split('/').all(is_name) && is_segment(&revision) && path_parts.iter().copied().all(is_segment))
+            .then(|| Self { kind: kind.unwrap_or("models"), id: id.to_owned(), revision, path: path_parts.join("/") })
     }
 }
 
