@@ -166,12 +166,12 @@ impl ObjectMeta {
             errors.invalid(&path.key("name"), &self.name, problem);
         }
         for (key, value) in &self.labels {
-            let at = path.key("labels").key(key);
+            let label_path = path.key("labels").key(key);
             if let Some(problem) = label_key_problem(key) {
                 errors.invalid(&path.key("labels"), key, format!("key {problem}"));
             }
             if let Some(problem) = label_value_problem(value) {
-                errors.invalid(&at, value, problem);
+                errors.invalid(&label_path, value, problem);
             }
         }
         for key in self.annotations.keys() {
@@ -179,9 +179,12 @@ impl ObjectMeta {
                 errors.invalid(&path.key("annotations"), key, format!("key {problem}"));
             }
         }
-        let bytes: usize = self.annotations.iter().map(|(k, v)| k.len() + v.len()).sum();
-        if bytes > MAX_ANNOTATION_BYTES {
-            errors.push(&path.key("annotations"), format!("too long: {bytes} bytes, at most {MAX_ANNOTATION_BYTES}"));
+        let annotation_bytes: usize = self.annotations.iter().map(|(k, v)| k.len() + v.len()).sum();
+        if annotation_bytes > MAX_ANNOTATION_BYTES {
+            errors.push(
+                &path.key("annotations"),
+                format!("too long: {annotation_bytes} bytes, at most {MAX_ANNOTATION_BYTES}"),
+            );
         }
         for (i, finalizer) in self.finalizers.iter().enumerate() {
             if label_key_problem(finalizer).is_some() || !finalizer.contains('/') {

@@ -31,8 +31,8 @@ impl RuleChange {
     /// The default name of the rule. It depends only on the datasets, so repeating a command changes the same rule.
     pub fn default_name(&self) -> String {
         let datasets = &self.datasets;
-        if let Some(only) = datasets.only() {
-            return only.to_owned();
+        if let Some(dataset_name) = datasets.only() {
+            return dataset_name.to_owned();
         }
         // Without a single dataset, join the first name and the selector's labels, cut them to 50 characters, and add a
         // hash of the whole choice.
@@ -40,9 +40,10 @@ impl RuleChange {
             datasets.selector.iter().flat_map(|selector| &selector.match_labels).flat_map(|(key, value)| [key, value]);
         let words = datasets.names.iter().take(1).chain(labels);
         let words = words.map(|word| word.replace(|c: char| !c.is_ascii_alphanumeric(), ""));
-        let words: String = words.filter(|word| !word.is_empty()).map(|word| word.to_lowercase() + "-").collect();
+        let readable_prefix: String =
+            words.filter(|word| !word.is_empty()).map(|word| word.to_lowercase() + "-").collect();
         let hash = fluvial_base::manifest::short_hash(&serde_json::json!(datasets).to_string(), 5);
-        format!("{words:.50}{hash}")
+        format!("{readable_prefix:.50}{hash}")
     }
 
     /// The spec of the rule after this change. `old` is its present spec, if the rule exists.

@@ -62,25 +62,25 @@ impl LabelSelector {
     /// Reports every rule that the selector breaks.
     pub fn validate(&self, path: &Path, errors: &mut FieldErrors) {
         for (key, value) in &self.match_labels {
-            let at = path.key("matchLabels").key(key);
+            let label_path = path.key("matchLabels").key(key);
             if let Some(problem) = label_key_problem(key) {
                 errors.invalid(&path.key("matchLabels"), key, format!("key {problem}"));
             }
             if let Some(problem) = label_value_problem(value) {
-                errors.invalid(&at, value, problem);
+                errors.invalid(&label_path, value, problem);
             }
         }
-        for (i, requirement) in self.match_expressions.iter().enumerate() {
-            let at = path.key("matchExpressions").index(i);
+        for (index, requirement) in self.match_expressions.iter().enumerate() {
+            let requirement_path = path.key("matchExpressions").index(index);
             if let Some(problem) = label_key_problem(&requirement.key) {
-                errors.invalid(&at.key("key"), &requirement.key, problem);
+                errors.invalid(&requirement_path.key("key"), &requirement.key, problem);
             }
             let wants_values = matches!(requirement.operator, Operator::In | Operator::NotIn);
             let has_values = !requirement.values.is_empty();
             if wants_values != has_values {
                 let rule =
                     if wants_values { "In and NotIn need values" } else { "Exists and DoesNotExist take no values" };
-                errors.push(&at.key("values"), rule);
+                errors.push(&requirement_path.key("values"), rule);
             }
         }
     }
@@ -134,37 +134,37 @@ fn split_top_level(text: &str) -> impl Iterator<Item = &str> {
 }
 
 /// Parses one requirement of the text form, such as `a=b`, `a in (b,c)` or `!a`.
-fn parse_requirement(part: &str) -> Result<Requirement, String> {
-    let requirement = |key: &str, operator, values: Vec<String>| {
+fn parse_requirement(text: &str) -> Result<Requirement, String> {
+    let checked_requirement = |key: &str, operator, values: Vec<String>| {
         let key = key.trim();
         if let Some(problem) = label_key_problem(key) {
-            return Err(format!("label selector \"{part}\": key {problem}"));
+            return Err(format!("label selector \"{text}\": key {problem}"));
         }
         if let Some(problem) = values.iter().find_map(|v| label_value_problem(v)) {
-            return Err(format!("label selector \"{part}\": value {problem}"));
+            return Err(format!("label selector \"{text}\": value {problem}"));
         }
         Ok(Requirement { key: key.to_owned(), operator, values })
     };
 
     // Try the forms with a list first, then the comparisons, and last the tests for existence.
-    if let Some((head, list)) = part.split_once('(') {
-        let list = list.trim().strip_suffix(')').ok_or_else(|| format!("label selector \"{part}\": missing ')'"))?;
+    if let Some((key_and_operator, list)) = text.split_once('(') {
+        let list = list.trim().strip_suffix(')').ok_or_else(|| format!("label selector \"{text}\": missing ')'"))?;
         let values = list.split(',').map(|v| v.trim().to_owned()).collect();
-        return match head.trim().rsplit_once(char::is_whitespace) {
-            Some((key, "in")) => requirement(key, Operator::In, values),
-            Some((key, "notin")) => requirement(key, Operator::NotIn, values),
-            _ => Err(format!("label selector \"{part}\": write KEY in (A,B) or KEY notin (A,B)")),
+        return match key_and_operator.trim().rsplit_once(char::is_whitespace) {
+            Some((key, "in")) => checked_requirement(key, Operator::In, values),
+            Some((key, "notin")) => checked_requirement(key, Operator::NotIn, values),
+            _ => Err(format!("label selector \"{text}\": write KEY in (A,B) or KEY notin (A,B)")),
         };
     }
-    if let Some((key, value)) = part.split_once("!=") {
-        return requirement(key, Operator::NotIn, vec![value.trim().to_owned()]);
+    if let Some((key, value)) = text.split_once("!=") {
+        return checked_requirement(key, Operator::NotIn, vec![value.trim().to_owned()]);
     }
-    if let Some((key, value)) = part.split_once("==").or_else(|| part.split_once('=')) {
-        return requirement(key, Operator::In, vec![value.trim().to_owned()]);
+    if let Some((key, value)) = text.split_once("==").or_else(|| text.split_once('=')) {
+        return checked_requirement(key, Operator::In, vec![value.trim().to_owned()]);
     }
-    match part.strip_prefix('!') {
-        Some(key) => requirement(key, Operator::DoesNotExist, Vec::new()),
-        None => requirement(part, Operator::Exists, Vec::new()),
+    match text.strip_prefix('!') {
+        Some(key) => checked_requirement(key, Operator::DoesNotExist, Vec::new()),
+        None => checked_requirement(text, Operator::Exists, Vec::new()),
     }
 }
 

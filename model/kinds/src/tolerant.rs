@@ -77,9 +77,9 @@ fn stand_in(variants: &[&str]) -> Option<&'static str> {
     STAND_INS.into_iter().find(|stand_in| variants.contains(stand_in))
 }
 
-/// Replaces the unknown enum values in `value`, and adds them to `unknown`. Returns false if `value` itself is unknown
-/// and has no stand-in, so that the caller must leave it out.
-fn replace_unknown(schema: &Value, value: &mut Value, path: &str, unknown: &mut Vec<Unknown>) -> bool {
+/// Replaces the unknown enum values in `value`, and adds them to `unknown_values`. Returns false if `value` itself is
+/// unknown and has no stand-in, so that the caller must leave it out.
+fn replace_unknown(schema: &Value, value: &mut Value, path: &str, unknown_values: &mut Vec<Unknown>) -> bool {
     let find_subschema = |find: &dyn Fn(&Value) -> Option<&Value>| branches(schema).into_iter().find_map(find);
     match value {
         Value::String(text) => {
@@ -89,22 +89,23 @@ fn replace_unknown(schema: &Value, value: &mut Value, path: &str, unknown: &mut 
             if variants.is_empty() || text.is_empty() || variants.contains(&text.as_str()) {
                 return true;
             }
-            unknown.push(Unknown { path: path.to_owned(), value: text.clone() });
+            unknown_values.push(Unknown { path: path.to_owned(), value: text.clone() });
             let Some(stand_in) = stand_in(&variants) else { return false };
             stand_in.clone_into(text);
         }
         Value::Array(items) => {
-            let schema = find_subschema(&|schema| schema.get("items")).unwrap_or(&Value::Null);
-            let mut number = 0;
+            let item_schema = find_subschema(&|branch| branch.get("items")).unwrap_or(&Value::Null);
+            let mut index = 0;
             items.retain_mut(|item| {
-                number += 1;
-                replace_unknown(schema, item, &format!("{path}[{}]", number - 1), unknown)
+                let item_path = format!("{path}[{index}]");
+                index += 1;
+                replace_unknown(item_schema, item, &item_path, unknown_values)
             });
         }
         Value::Object(fields) => fields.retain(|name, field| {
-            let path = if path.is_empty() { printable(name) } else { format!("{path}.{}", printable(name)) };
-            find_subschema(&|schema| schema["properties"].get(name).or(schema.get("additionalProperties")))
-                .is_none_or(|schema| replace_unknown(schema, field, &path, unknown))
+            let field_path = if path.is_empty() { printable(name) } else { format!("{path}.{}", printable(name)) };
+            find_subschema(&|branch| branch["properties"].get(name).or(branch.get("additionalProperties")))
+                .is_none_or(|field_schema| replace_unknown(field_schema, field, &field_path, unknown_values))
         }),
         Value::Null | Value::Bool(_) | Value::Number(_) => {}
     }

@@ -63,9 +63,9 @@ pub fn redacted(text: &str) -> String {
     let (scheme, rest) = text.split_at(text.find("://").map_or(0, |offset| offset + "://".len()));
     let backend = backends::of_uri(text);
     // A local path needs no redaction: `@`, `?` and `#` are ordinary characters in the name of a directory.
-    if rest.starts_with('/')
-        && (scheme.is_empty() || backend.is_some_and(|backend| matches!(backend.authority, Authority::None)))
-    {
+    let is_local_scheme =
+        scheme.is_empty() || backend.is_some_and(|backend| matches!(backend.authority, Authority::None));
+    if is_local_scheme && rest.starts_with('/') {
         return text.to_owned();
     }
     // People paste passwords with an unescaped `/`, `?` or `@`. So text after a colon may be the start of a password,
@@ -73,13 +73,13 @@ pub fn redacted(text: &str) -> String {
     let may_have_login = rest.split('/').next().is_some_and(|authority| authority.contains([':', '@']));
     let is_login =
         |(login, _): &(&str, &str)| may_have_login && !backend.is_some_and(|backend| backend.is_name_before_at(login));
-    let (login, rest) = match rest.rsplit_once('@').filter(is_login) {
+    let (login_mask, address) = match rest.rsplit_once('@').filter(is_login) {
         Some((_, after_login)) => ("…@", after_login),
         None => ("", rest),
     };
-    match backends::query_start(backend, rest) {
-        Some(offset) => format!("{scheme}{login}{}…", &rest[..=offset]),
-        None => format!("{scheme}{login}{rest}"),
+    match backends::query_start(backend, address) {
+        Some(offset) => format!("{scheme}{login_mask}{}…", &address[..=offset]),
+        None => format!("{scheme}{login_mask}{address}"),
     }
 }
 

@@ -113,25 +113,27 @@ impl Usage {
     /// Adds the entries that a [received](Batch::received) batch has for `uid`, which is the dataset's uid or one that
     /// it had before a rename. Returns false if they were added before.
     pub fn add(&mut self, dataset: &ObjectMeta, uid: &str, batch: &Batch) -> bool {
-        let id = if uid == dataset.uid { batch.id.clone() } else { inherited_id(&batch.id, uid) };
-        if self.batches.contains(&id) {
+        let batch_id = if uid == dataset.uid { batch.id.clone() } else { inherited_id(&batch.id, uid) };
+        if self.batches.contains(&batch_id) {
             return false;
         }
-        self.batches.push_front(id);
+        self.batches.push_front(batch_id);
         self.batches.truncate(MAX_BATCHES);
-        for Entry { consumer, counts, at } in batch.entries.iter().filter(|entry| entry.consumer.dataset.uid == uid) {
+        for Entry { consumer, counts, at: reported_time } in
+            batch.entries.iter().filter(|entry| entry.consumer.dataset.uid == uid)
+        {
             // The agent's clock may have jumped since the read, so keep the time between the dataset's creation and the
             // sending of the batch.
-            let at = dataset.creation_timestamp.unwrap_or_default().max(*at).min(batch.sent_at);
-            let at = Timestamp::from_second(at.as_second()).unwrap_or(at);
+            let read_time = dataset.creation_timestamp.unwrap_or_default().max(*reported_time).min(batch.sent_at);
+            let read_time = Timestamp::from_second(read_time.as_second()).unwrap_or(read_time);
             // An entry without counts only says that a pod has the dataset mounted.
             let Some(counts) = *counts else {
-                self.mounted_at = self.mounted_at.max(Some(at));
+                self.mounted_at = self.mounted_at.max(Some(read_time));
                 continue;
             };
-            self.days.entry(Offset::UTC.to_datetime(at).date()).or_default().add(counts, at);
+            self.days.entry(Offset::UTC.to_datetime(read_time).date()).or_default().add(counts, read_time);
             if records_readers(dataset) && !consumer.reader.is_empty() {
-                self.readers.entry(consumer.reader.clone()).or_default().add(counts, at);
+                self.readers.entry(consumer.reader.clone()).or_default().add(counts, read_time);
             }
         }
         keep_newest(&mut self.days, MAX_DAYS);

@@ -124,26 +124,26 @@ impl Resource for Secret {
 
     /// Checks the total size of the values, the spelling of the keys, and that an immutable Secret keeps its data.
     fn validate(&self, old: Option<&Self>, errors: &mut FieldErrors) {
-        let data = Path::root("data");
+        let data_path = Path::root("data");
         // Four characters of base64 encode three bytes.
-        let decoded = self.data.values().map(|base64| base64.trim_end_matches('=').len() * 3 / 4);
-        let bytes: usize = decoded.chain(self.string_data.values().map(String::len)).sum();
+        let decoded_sizes = self.data.values().map(|base64| base64.trim_end_matches('=').len() * 3 / 4);
+        let bytes: usize = decoded_sizes.chain(self.string_data.values().map(String::len)).sum();
         if bytes > MAX_SECRET_BYTES {
-            errors.push(&data, format!("too long: {bytes} bytes, at most {MAX_SECRET_BYTES}"));
+            errors.push(&data_path, format!("too long: {bytes} bytes, at most {MAX_SECRET_BYTES}"));
         }
-        let key_ok = |key: &str| {
+        let is_valid_key = |key: &str| {
             !key.is_empty()
                 && key.len() <= 253
                 && key.bytes().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'_' | b'.'))
         };
-        for key in self.data.keys().chain(self.string_data.keys()).filter(|key| !key_ok(key)) {
-            errors.invalid(&data, key, "key must be letters, digits, '-', '_' or '.', at most 253 characters");
+        for key in self.data.keys().chain(self.string_data.keys()).filter(|key| !is_valid_key(key)) {
+            errors.invalid(&data_path, key, "key must be letters, digits, '-', '_' or '.', at most 253 characters");
         }
         if let Some(old) = old
             && old.immutable == Some(true)
             && old.data != self.data
         {
-            errors.immutable(&data);
+            errors.immutable(&data_path);
         }
     }
 }

@@ -54,11 +54,11 @@ pub struct Translation {
 /// # Errors
 /// If rsync and the AWS CLI would select different files, and the order does not tell which is meant.
 pub fn translate(flags: &[Flag]) -> Result<Translation, String> {
-    let is_mixed = flags.iter().any(Flag::is_include) && !flags.iter().all(Flag::is_include);
+    let has_both_kinds = flags.iter().any(Flag::is_include) && !flags.iter().all(Flag::is_include);
     // Neither rsync nor the AWS CLI negates a pattern with `!`, so the user must mean the syntax of a `.gitignore`.
     if flags.iter().any(|flag| flag.pattern().starts_with('!')) {
         return Ok(Translation { filter: as_lists(flags), warning: None });
-    } else if !is_mixed {
+    } else if !has_both_kinds {
         let warning = flags.iter().find_map(|flag| other_syntax(flag).or_else(|| excludes_less(flag)));
         return Ok(Translation { filter: as_lists(flags), warning });
     }
@@ -179,11 +179,11 @@ fn as_rsync(flags: &[Flag]) -> Result<Translation, String> {
 /// decides, as it does in a source's list of `include` patterns.
 fn as_aws_cli(flags: &[Flag]) -> Result<Translation, String> {
     let after_last_include = flags.iter().rposition(Flag::is_include).map_or(0, |position| position + 1);
-    let (deciding, trailing) = flags.split_at(after_last_include);
+    let (leading_flags, trailing_excludes) = flags.split_at(after_last_include);
     let mut filter = SourceFilter::default();
     // Each --exclude after the last --include is kept as a `.gitignore` pattern. If it has a star inside, add the
     // patterns for the AWS CLI's meaning too, in which that star also matches slashes.
-    for pattern in trailing.iter().map(Flag::pattern) {
+    for pattern in trailing_excludes.iter().map(Flag::pattern) {
         filter.exclude.push(pattern.to_owned());
         if pattern.trim_matches('*').contains('*') {
             filter.exclude.extend(aws_alternatives(pattern)?);
@@ -195,15 +195,15 @@ fn as_aws_cli(flags: &[Flag]) -> Result<Translation, String> {
         let start = flag.pattern().strip_suffix('*').unwrap_or("*");
         flag.is_include() && start.contains('/') && !start.contains('*')
     };
-    if deciding.iter().all(is_prefix) {
+    if leading_flags.iter().all(is_prefix) {
         // Such a pattern means the same in a `.gitignore`.
-        filter.include = as_lists(deciding).include;
+        filter.include = as_lists(leading_flags).include;
         return Ok(Translation { filter, warning: None });
     }
 
     // Translate each flag, and negate each `--exclude`. Skip `*/`, which is an rsync idiom for all directories and
     // matches nothing in the AWS CLI.
-    for flag in deciding.iter().filter(|flag| flag.pattern() != "*/") {
+    for flag in leading_flags.iter().filter(|flag| flag.pattern() != "*/") {
         let negation = if flag.is_include() { "" } else { "!" };
         filter.include.extend(aws_alternatives(flag.pattern())?.iter().map(|pattern| format!("{negation}{pattern}")));
     }
@@ -212,7 +212,7 @@ fn as_aws_cli(flags: &[Flag]) -> Result<Translation, String> {
     // Warn about a bare name, which the user may expect to match at any depth.
     let includes_bare_name =
         |flag: &&Flag| flag.is_include() && !is_anchored(flag.pattern()) && !flag.pattern().starts_with('*');
-    let warning = deciding.iter().find(includes_bare_name).map(|flag| {
+    let warning = leading_flags.iter().find(includes_bare_name).map(|flag| {
         format!(
             "after --exclude '*', {flag} matches only from the top of the source, as in the AWS CLI; to match that \
              name at any depth, leave out --exclude '*'"
@@ -225,30 +225,30 @@ fn as_aws_cli(flags: &[Flag]) -> Result<Translation, String> {
 /// a pattern describes the whole path, and `*` matches slashes too.
 fn aws_alternatives(pattern: &str) -> Result<Vec<String>, String> {
     // Normalize the pattern: a final slash means everything below it, and a run of stars equals one star.
-    let whole = if pattern.ends_with('/') { format!("{pattern}*") } else { pattern.to_owned() };
-    let matches_at_any_depth = whole.starts_with('*');
-    let mut rest = whole.trim_start_matches(if matches_at_any_depth { '*' } else { '/' }).to_owned();
-    while rest.contains("**") {
-        rest = rest.replace("**", "*");
+    let full_pattern = if pattern.ends_with('/') { format!("{pattern}*") } else { pattern.to_owned() };
+    let matches_at_any_depth = full_pattern.starts_with('*');
+    let mut pattern_body = full_pattern.trim_start_matches(if matches_at_any_depth { '*' } else { '/' }).to_owned();
+    while pattern_body.contains("**") {
+        pattern_body = pattern_body.replace("**", "*");
     }
-    if rest.matches('*').count() > MAX_STARS {
+    if pattern_body.matches('*').count() > MAX_STARS {
         return Err(format!("after --exclude '*', a pattern may have at most {MAX_STARS} stars: {pattern:?} has more"));
     }
-    let mut parts = rest.split('*');
-    let mut alternatives = vec![parts.next().unwrap_or_default().to_owned()];
-    for part in parts {
+    let mut literal_parts = pattern_body.split('*');
+    let mut alternatives = vec![literal_parts.next().unwrap_or_default().to_owned()];
+    for part in literal_parts {
         // Each star matches either within one name, or across directories.
-        let continued = |start: &String| [format!("{start}*{part}"), format!("{start}*/**/*{part}")];
-        alternatives = alternatives.iter().flat_map(continued).collect();
+        let extend_with_part = |start: &String| [format!("{start}*{part}"), format!("{start}*/**/*{part}")];
+        alternatives = alternatives.iter().flat_map(extend_with_part).collect();
     }
 
     // Put the leading star back, or tie the pattern to the top of the source.
-    let with_start = |tail: &String| match (matches_at_any_depth, tail.contains('/')) {
+    let add_anchor = |tail: &String| match (matches_at_any_depth, tail.contains('/')) {
         (true, true) => format!("**/*{tail}"),
         (true, false) => format!("*{tail}"),
         (false, _) => format!("/{tail}"),
     };
-    Ok(alternatives.iter().map(with_start).collect())
+    Ok(alternatives.iter().map(add_anchor).collect())
 }
 
 #[cfg(test)]

@@ -78,10 +78,10 @@ pub fn misuse<'a>(
     let may_be_in_secret = |name: &str| {
         FREE_SECRETS.contains(&name) || dialect::is_ignored(name) || (has_digest && name == command_environment::OPTION)
     };
-    let secret = printable(secrets.find(|name| !may_be_in_secret(name))?);
+    let forbidden_option = printable(secrets.find(|name| !may_be_in_secret(name))?);
     Some(format!(
-        "option `{secret}` cannot come from a Secret beside {OPTION}={AGENT}: leave out keys, and give other options as \
-         plain ones"
+        "option `{forbidden_option}` cannot come from a Secret beside {OPTION}={AGENT}: leave out keys, and give \
+         other options as plain ones"
     ))
 }
 

@@ -18,34 +18,36 @@ pub fn warnings(spec: &Value) -> Vec<String> {
     let mounts = || items(&spec["mounts"]);
 
     // Warn about options that folders ignore. Shared options count only if every source is a folder.
-    let mut keys = BTreeSet::new();
+    let mut unused_options = BTreeSet::new();
     for folder in mounts().chain([spec]).filter(|location| is_folder(location)) {
-        keys.extend(option_names(&folder["options"], &folder["encryptOptions"]));
+        unused_options.extend(option_names(&folder["options"], &folder["encryptOptions"]));
     }
     if mounts().next().is_some() && mounts().all(is_folder) {
-        keys.extend(option_names(&spec["sharedOptions"], &spec["sharedEncryptOptions"]));
+        unused_options.extend(option_names(&spec["sharedOptions"], &spec["sharedEncryptOptions"]));
     }
     // Skip names with a dot, because `dialect` already warns about them.
-    keys.retain(|key| backends::FILE.option(key).is_none() && *key != UNTRIMMED_PASSWORD && !is_ignored(key));
-    let mut warnings: Vec<String> = keys.into_iter().take(MAX_WARNINGS).map(unknown_option).collect();
+    unused_options.retain(|key| backends::FILE.option(key).is_none() && *key != UNTRIMMED_PASSWORD && !is_ignored(key));
+    let mut warnings: Vec<String> = unused_options.into_iter().take(MAX_WARNINGS).map(unknown_option).collect();
 
     // Warn about locations that Fluvial cannot open, and about unknown access modes.
     warnings.extend(mounts().filter_map(|mount| left_to_engines(mount["mountPoint"].as_str()?)).take(MAX_WARNINGS));
     warnings.extend(mounts().chain([spec]).filter_map(|location| refused_option(location, spec)).take(MAX_WARNINGS));
-    let modes = items(&spec["accessModes"]).filter_map(Value::as_str).filter(|mode| !ACCESS_MODES.contains(mode));
-    warnings.extend(modes.take(MAX_WARNINGS).map(|mode| {
+    let unknown_modes =
+        items(&spec["accessModes"]).filter_map(Value::as_str).filter(|mode| !ACCESS_MODES.contains(mode));
+    warnings.extend(unknown_modes.take(MAX_WARNINGS).map(|mode| {
         format!("access mode `{}` is not known and allows nothing: use {}", printable(mode), ACCESS_MODES.join(", "))
     }));
 
     // Warn if `followLinks` is useless, or if a setting prevents the writable mount that an access mode asks for.
-    let following = || mounts().filter(|mount| mount["followLinks"] == true);
-    let follows = following().next().is_some();
-    if follows && !following().any(is_folder) {
+    let mounts_following_links = || mounts().filter(|mount| mount["followLinks"] == true);
+    let follows_links = mounts_following_links().next().is_some();
+    if follows_links && !mounts_following_links().any(is_folder) {
         warnings.push("followLinks has no effect: it is for folders and claims".to_owned());
     }
     let has_patterns = mounts().any(|mount| items(&mount["include"]).chain(items(&mount["exclude"])).next().is_some());
     let is_nested = mounts().count() > 1 && mounts().any(|mount| mount["path"] == "/");
-    if (follows || has_patterns || is_nested) && items(&spec["accessModes"]).any(|mode| mode != "ReadOnlyMany") {
+    let asks_for_writes = items(&spec["accessModes"]).any(|mode| mode != "ReadOnlyMany");
+    if asks_for_writes && (follows_links || has_patterns || is_nested) {
         let why = "a source has include, exclude or followLinks, or is at / with others beside it";
         warnings.push(format!("the dataset can only be mounted read-only, because {why}"));
     }
@@ -55,13 +57,13 @@ pub fn warnings(spec: &Value) -> Vec<String> {
 /// A warning if a location has an option that will make its backend refuse to open the location.
 fn refused_option(location: &Value, spec: &Value) -> Option<String> {
     let backend = backends::of_uri(location["mountPoint"].as_str().or(location["uri"].as_str())?)?;
-    let own = option_names(&location["options"], &location["encryptOptions"]);
-    let names = own.chain(option_names(&spec["sharedOptions"], &spec["sharedEncryptOptions"]));
+    let location_options = option_names(&location["options"], &location["encryptOptions"]);
+    let names = location_options.chain(option_names(&spec["sharedOptions"], &spec["sharedEncryptOptions"]));
     // Skip names with a dot, because `dialect` already warns about them.
     let names = names.filter(|name| !name.contains('.')).map(|name| (printable(name), ()));
     let why = backend.check_options(translate(backend.scheme, names).keys().map(String::as_str)).err()?;
-    let unless = if location["mountPoint"].is_string() { ", except by an external engine" } else { "" };
-    Some(format!("the location cannot be opened{unless}: {why}"))
+    let exception = if location["mountPoint"].is_string() { ", except by an external engine" } else { "" };
+    Some(format!("the location cannot be opened{exception}: {why}"))
 }
 
 /// A warning if only an external engine can mount a source, because its mount point has the scheme of one of Fluvial's

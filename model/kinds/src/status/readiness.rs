@@ -34,16 +34,17 @@ impl Readiness {
     /// Stores the readiness conditions, after all other conditions. This is for controllers that know more than can be
     /// derived from the object.
     pub fn record(&self, conditions: &mut Vec<Condition>, observed_generation: i64, now: Timestamp) {
-        let before: Vec<Condition> = conditions.extract_if(.., |condition| is_derived(&condition.kind)).collect();
+        let old_conditions: Vec<Condition> =
+            conditions.extract_if(.., |condition| is_derived(&condition.kind)).collect();
         for (kind, status) in self.conditions() {
-            let same = before.iter().find(|old| old.kind == kind && old.status == status);
+            let unchanged_condition = old_conditions.iter().find(|old| old.kind == kind && old.status == status);
             conditions.push(Condition {
                 kind: kind.to_owned(),
                 status,
                 observed_generation,
                 reason: self.reason.clone(),
                 message: self.message.clone(),
-                last_transition_time: same.map_or(now, |old| old.last_transition_time),
+                last_transition_time: unchanged_condition.map_or(now, |old| old.last_transition_time),
             });
         }
     }
@@ -70,10 +71,11 @@ pub fn derive(kind: &str, server: Server, object: &mut Value) {
         return;
     }
     let Some(rule) = rules::of(kind) else { return };
-    let Finding { readiness, observed, hides_observed, since, outcome, is_stored } = rules::find(rule, server, object);
-    let condition = |kind: &str, status: ConditionStatus, since: &str| {
+    let Finding { readiness, observed: observed_generation, hides_observed, since, outcome, is_stored } =
+        rules::find(rule, server, object);
+    let new_condition = |kind: &str, status: ConditionStatus, since: &str| {
         json!({
-            "type": kind, "status": status, "observedGeneration": observed,
+            "type": kind, "status": status, "observedGeneration": observed_generation,
             "reason": readiness.reason, "message": readiness.message, "lastTransitionTime": since,
         })
     };
@@ -91,12 +93,12 @@ pub fn derive(kind: &str, server: Server, object: &mut Value) {
     conditions.retain(|condition| !is_derived(text(&condition["type"])) || (is_stored && condition["type"] == READY));
     // A finished operation also gets a condition that is named after its final phase.
     if let Some(outcome) = outcome.filter(|outcome| conditions.iter().all(|condition| condition["type"] != *outcome)) {
-        conditions.push(condition(&outcome, ConditionStatus::True, &since));
+        conditions.push(new_condition(&outcome, ConditionStatus::True, &since));
     }
-    let missing = readiness.conditions().into_iter().filter(|(kind, _)| !is_stored || *kind != READY);
-    conditions.extend(missing.map(|(kind, status)| condition(kind, status, &since)));
+    let derived_conditions = readiness.conditions().into_iter().filter(|(kind, _)| !is_stored || *kind != READY);
+    conditions.extend(derived_conditions.map(|(kind, status)| new_condition(kind, status, &since)));
     status["conditions"] = conditions.into();
-    status["observedGeneration"] = observed.into();
+    status["observedGeneration"] = observed_generation.into();
     if hides_observed && let Some(fields) = status.as_object_mut() {
         fields.remove("observedGeneration");
     }

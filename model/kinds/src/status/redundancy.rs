@@ -122,16 +122,16 @@ impl Dataset {
             |copy: &&DatasetCopy| copy.outage.is_none() && (copy.claim.conflict.is_none() || copy.claim.caught_up);
         // The files that a failed pass leaves behind are not a version, but the copy may have kept the previous
         // version.
-        let latest = |copy: &DatasetCopy| {
-            let kept = status.versions.iter().filter(|version| copy.has_files_of(version));
-            status.version_of(&copy.root).or_else(|| kept.max_by_key(|version| status.recency(version)))
+        let latest_version_in = |copy: &DatasetCopy| {
+            let kept_versions = status.versions.iter().filter(|version| copy.has_files_of(version));
+            status.version_of(&copy.root).or_else(|| kept_versions.max_by_key(|version| status.recency(version)))
         };
-        let usable = self.distinct_copies().into_iter().filter(is_usable);
-        let mut candidates: Vec<_> = usable.filter_map(|copy| Some((copy, latest(copy)?))).collect();
+        let usable_copies = self.distinct_copies().into_iter().filter(is_usable);
+        let mut candidates: Vec<_> = usable_copies.filter_map(|copy| Some((copy, latest_version_in(copy)?))).collect();
         candidates.sort_by_key(|(copy, version)| {
             // A healthy copy is Ready, and no sync pass is updating it.
-            let is_sound = copy.state == CopyState::Ready && copy.keeping.pass.is_none();
-            std::cmp::Reverse((status.recency(version), is_sound, !self.lacks_attributes_in(copy), copy.kept.len()))
+            let is_healthy = copy.state == CopyState::Ready && copy.keeping.pass.is_none();
+            std::cmp::Reverse((status.recency(version), is_healthy, !self.lacks_attributes_in(copy), copy.kept.len()))
         });
         candidates
     }
@@ -141,85 +141,95 @@ impl Dataset {
     pub fn redundancy(&self) -> Redundancy {
         let Some(status) = self.status.as_ref().filter(|status| status.root.is_some()) else {
             // The dataset has no version yet, so only an unmet CopyRule is a risk.
-            let wanted = self.status.as_ref().and_then(|status| status.protection.as_ref()?.wanted());
-            return Redundancy { wanted, risk: self.status.as_ref().and_then(unmet_rule), ..Redundancy::default() };
+            let wanted_copies = self.status.as_ref().and_then(|status| status.protection.as_ref()?.wanted());
+            return Redundancy {
+                wanted: wanted_copies,
+                risk: self.status.as_ref().and_then(unmet_rule),
+                ..Redundancy::default()
+            };
         };
 
         // Count the readable copies of the current version. `places` also includes the source.
-        let homes = self.distinct_copies();
+        let all_copies = self.distinct_copies();
         let is_source_sound = !self.sources().is_empty() && status.source_problem().is_none();
-        let at_source = status.version_at_sources().map_or(status.version, |version| version.number);
+        let source_version = status.version_at_sources().map_or(status.version, |version| version.number);
         let has_current = |copy: &&&DatasetCopy| {
             status.has_current(copy) || status.current_version().is_some_and(|version| copy.supplies(version))
         };
-        let copies = count(homes.iter().filter(has_current));
-        let places = copies + u32::from(is_source_sound && at_source == status.version);
-        let wanted = status.protection.as_ref().and_then(|protection| protection.wanted());
-        let version_in_source = if is_source_sound { Some(at_source) } else { None };
-        let tags_at_risk = self.tags_at_risk(status, &homes, version_in_source, wanted);
+        let current_copies = count(all_copies.iter().filter(has_current));
+        let places = current_copies + u32::from(is_source_sound && source_version == status.version);
+        let wanted_copies = status.protection.as_ref().and_then(|protection| protection.wanted());
+        let version_in_source = if is_source_sound { Some(source_version) } else { None };
+        let tags_at_risk = self.tags_at_risk(status, &all_copies, version_in_source, wanted_copies);
 
         // With a CopyRule, an unreadable source or an unmet rule is a risk. Without one, losses matter only when at
         // most one holder is left.
         let source_loss = status.source_problem().map(|why| format!("its source cannot be read ({why})"));
         let losses =
-            || source_loss.iter().cloned().chain(homes.iter().filter_map(|copy| loss(copy))).collect::<Vec<_>>();
-        let mut reasons = match wanted {
+            || source_loss.iter().cloned().chain(all_copies.iter().filter_map(|copy| loss(copy))).collect::<Vec<_>>();
+        let mut reasons = match wanted_copies {
             Some(_) => source_loss.iter().cloned().chain(unmet_rule(status)).collect(),
             None if places <= 1 => losses(),
             None => Vec::new(),
         };
         if !reasons.is_empty() && places <= 1 {
             let is_cached = status.current_version().is_some_and(|version| !version.cached_in.is_empty());
-            let left = match places {
+            let what_remains = match places {
                 0 if is_cached => "only a cache",
                 0 => "no copy",
                 _ => "only one copy",
             };
-            reasons.insert(0, format!("{left} of version {} can be read", status.version));
+            reasons.insert(0, format!("{what_remains} of version {} can be read", status.version));
         }
         // With a rule, the rule's own message names the broken restore points, so they are not repeated here.
-        if wanted.is_none() {
+        if wanted_copies.is_none() {
             reasons.extend(status.broken_restore_points());
         }
         if !tags_at_risk.is_empty() {
-            let more = if tags_at_risk.len() > NAMED_TAGS { ", …" } else { "" };
-            let named = tags_at_risk[..tags_at_risk.len().min(NAMED_TAGS)].join(", ");
-            reasons.push(format!("too few copies keep the tags {named}{more}"));
+            let ellipsis = if tags_at_risk.len() > NAMED_TAGS { ", …" } else { "" };
+            let tag_list = tags_at_risk[..tags_at_risk.len().min(NAMED_TAGS)].join(", ");
+            reasons.push(format!("too few copies keep the tags {tag_list}{ellipsis}"));
         }
-        Redundancy { places, copies, wanted, risk: (!reasons.is_empty()).then(|| reasons.join("; ")), tags_at_risk }
+        Redundancy {
+            places,
+            copies: current_copies,
+            wanted: wanted_copies,
+            risk: (!reasons.is_empty()).then(|| reasons.join("; ")),
+            tags_at_risk,
+        }
     }
 
     /// The tags of the versions that are at risk: no copy or source has them, they have fewer copies than a CopyRule
     /// wants, or there is no rule and a loss has left only one holder.
     ///
-    /// `homes` are the distinct copies, and `version_in_source` is the number of the version at the sources, if they
+    /// `copies` are the distinct copies, and `version_in_source` is the number of the version at the sources, if they
     /// can be read.
     fn tags_at_risk(
         &self,
         status: &DatasetStatus,
-        homes: &[&DatasetCopy],
+        copies: &[&DatasetCopy],
         version_in_source: Option<u64>,
-        wanted: Option<u32>,
+        wanted_copies: Option<u32>,
     ) -> Vec<String> {
         // A copy that has become the source still keeps the earlier versions whose files were set aside in it.
-        let in_source = |version: &Version| {
-            let keeps =
+        let is_in_source = |version: &Version| {
+            let keeps_in_source =
                 |copy: &DatasetCopy| copy.root != version.root && copy.supplies(version) && self.has_source_in(copy);
-            version_in_source == Some(version.number) || status.homes.iter().any(keeps)
+            version_in_source == Some(version.number) || status.homes.iter().any(keeps_in_source)
         };
         let is_at_risk = |version: &&Version| {
-            let usable_copies = count(homes.iter().filter(|copy| copy.supplies(version)));
+            let usable_copies = count(copies.iter().filter(|copy| copy.supplies(version)));
             let recorded_copies =
-                count(homes.iter().filter(|copy| copy.root == version.root || copy.kept.contains(&version.root)));
-            let places = usable_copies + u32::from(in_source(version));
-            let is_too_few = match wanted {
-                Some(wanted) => usable_copies < wanted,
-                None => usable_copies < recorded_copies && places == 1,
+                count(copies.iter().filter(|copy| copy.root == version.root || copy.kept.contains(&version.root)));
+            let holders = usable_copies + u32::from(is_in_source(version));
+            let is_too_few = match wanted_copies {
+                Some(wanted_copies) => usable_copies < wanted_copies,
+                None => usable_copies < recorded_copies && holders == 1,
             };
-            places == 0 || is_too_few
+            holders == 0 || is_too_few
         };
-        let tagged = status.versions.iter().filter(|version| !version.tags.is_empty());
-        tagged.filter(is_at_risk).flat_map(|version| version.tags.clone()).collect()
+        let tagged_versions = status.versions.iter().filter(|version| !version.tags.is_empty());
+        tagged_versions.filter(is_at_risk).flat_map(|version| version.tags.clone()).collect()
     }
 }
 

@@ -42,17 +42,17 @@ pub fn names(kind: &str, operation: &Value) -> BTreeSet<String> {
         return dataset_of(kind, &operation["spec"]).map(str::to_owned).into_iter().collect();
     }
     let Ok(flow) = DataFlow::from_value(operation) else { return BTreeSet::new() };
-    let lookup = |reference: &str| flow.spec.parameters.get(reference.strip_prefix("parameters.")?).cloned();
+    let parameter_value = |reference: &str| flow.spec.parameters.get(reference.strip_prefix("parameters.")?).cloned();
     // A step is skipped if its dataset's name or namespace cannot be filled in from the flow's parameters alone.
-    let named = flow.spec.steps.iter().filter_map(|step| {
+    let dataset_names = flow.spec.steps.iter().filter_map(|step| {
         let spec = Value::Object(step.spec.0.clone());
         let namespace = spec["dataset"]["namespace"].as_str().unwrap_or_default();
-        if is_other_namespace(operation, Some(&crate::substitution::fill_text(namespace, &lookup).ok()?)) {
+        if is_other_namespace(operation, Some(&crate::substitution::fill_text(namespace, &parameter_value).ok()?)) {
             return None;
         }
-        crate::substitution::fill_text(dataset_of(step.kind.kind().info.kind, &spec)?, &lookup).ok()
+        crate::substitution::fill_text(dataset_of(step.kind.kind().info.kind, &spec)?, &parameter_value).ok()
     });
-    named.filter(|name| name.len() <= crate::names::MAX_SUBDOMAIN).collect()
+    dataset_names.filter(|name| name.len() <= crate::names::MAX_SUBDOMAIN).collect()
 }
 
 /// Whether `dataset` has this uid now, or had it before it was renamed.
@@ -72,15 +72,15 @@ pub struct Binding {
 impl Binding {
     /// Records the uid of the dataset with this name, and sets `lost` if the dataset that was bound earlier is gone.
     ///
-    /// `known` is the uid recorded so far, and `found` is the dataset that has the name now. Without either, nothing is
-    /// recorded.
-    pub fn add(&mut self, name: &str, known: Option<&str>, found: Option<&Dataset>) {
-        let found = found.filter(|dataset| dataset.metadata.deletion_timestamp.is_none());
-        let same = found.filter(|dataset| known.is_none_or(|uid| is_same(uid, dataset)));
-        let Some(uid) = same.map(|dataset| dataset.metadata.uid.as_str()).or(known) else { return };
+    /// `recorded_uid` is the uid recorded so far, and `current_dataset` is the dataset that has the name now. Without
+    /// either, nothing is recorded.
+    pub fn add(&mut self, name: &str, recorded_uid: Option<&str>, current_dataset: Option<&Dataset>) {
+        let current_dataset = current_dataset.filter(|dataset| dataset.metadata.deletion_timestamp.is_none());
+        let bound_dataset = current_dataset.filter(|dataset| recorded_uid.is_none_or(|uid| is_same(uid, dataset)));
+        let Some(uid) = bound_dataset.map(|dataset| dataset.metadata.uid.as_str()).or(recorded_uid) else { return };
         self.uids.insert(name.to_owned(), uid.to_owned());
-        if same.is_none() {
-            let advice = match found {
+        if bound_dataset.is_none() {
+            let advice = match current_dataset {
                 Some(_) => "; the dataset that has this name now is another one, and needs a new operation",
                 None => "",
             };

@@ -54,14 +54,14 @@ fn plurals(group: &str, chosen: impl Fn(&KindInfo) -> bool) -> Vec<&'static str>
 /// otherwise only the kinds with those writers, and never Quotas.
 fn namespaced_rules(verbs: &[&str], writers: Option<Writers>) -> impl Iterator<Item = PolicyRule> {
     // A quota limits the namespace's users, so they must not be able to change it.
-    let permitted = move |info: &KindInfo| {
+    let has_selected_writers = move |info: &KindInfo| {
         writers.is_none_or(|writers| info.writers == writers && info.plural != Quota::INFO.plural)
     };
-    let chosen = move |info: &KindInfo| info.scope == Scope::Namespaced && permitted(info);
+    let is_selected = move |info: &KindInfo| info.scope == Scope::Namespaced && has_selected_writers(info);
     let verbs = texts(verbs);
     [DATA_GROUP, FLUVIAL_GROUP].into_iter().map(move |group| {
         let verbs: Vec<&str> = verbs.iter().map(String::as_str).collect();
-        rule(&verbs, group, &plurals(group, chosen))
+        rule(&verbs, group, &plurals(group, is_selected))
     })
 }
 

@@ -196,19 +196,19 @@ impl Resource for BackupRepository {
 
     /// Checks the repository's location, password reference and retention rules, and that its URI is unchanged.
     fn validate(&self, old: Option<&Self>, errors: &mut FieldErrors) {
-        let spec = Path::root("spec");
-        validate_uri(&self.spec.uri, &spec.key("uri"), errors);
-        validate_options(&self.spec.options, &self.spec.encrypt_options, &spec, errors);
+        let spec_path = Path::root("spec");
+        validate_uri(&self.spec.uri, &spec_path.key("uri"), errors);
+        validate_options(&self.spec.options, &self.spec.encrypt_options, &spec_path, errors);
         let is_local = Uri::parse(&self.spec.uri).is_ok_and(|uri| uri.is_local());
         if is_local && self.spec.cluster.is_empty() {
-            errors.required(&spec.key("cluster"), "the cluster whose machine has the directory");
+            errors.required(&spec_path.key("cluster"), "the cluster whose machine has the directory");
         }
         if !self.spec.cluster.is_empty()
             && let Some(problem) = NameRule::Dns1123Subdomain.problem(&self.spec.cluster)
         {
-            errors.invalid(&spec.key("cluster"), &self.spec.cluster, problem);
+            errors.invalid(&spec_path.key("cluster"), &self.spec.cluster, problem);
         }
-        let password_path = spec.key("passwordSecretRef");
+        let password_path = spec_path.key("passwordSecretRef");
         for (field, value) in
             [("name", &self.spec.password_secret_ref.name), ("key", &self.spec.password_secret_ref.key)]
         {
@@ -219,12 +219,12 @@ impl Resource for BackupRepository {
 
         // A retention must keep at least some snapshots.
         if let Some(retention) = &self.spec.retention {
-            let retention_path = spec.key("retention");
+            let retention_path = spec_path.key("retention");
             if !retention.keep_within.is_empty() && retention.within().is_none() {
                 let problem = "must be a duration such as 30d or 12h";
                 errors.invalid(&retention_path.key("keepWithin"), &retention.keep_within, problem);
             }
-            let counts = [
+            let keep_counts = [
                 retention.keep_last,
                 retention.keep_hourly,
                 retention.keep_daily,
@@ -232,7 +232,7 @@ impl Resource for BackupRepository {
                 retention.keep_monthly,
                 retention.keep_yearly,
             ];
-            if retention.keep_within.is_empty() && counts.iter().all(|count| count.unwrap_or(0) == 0) {
+            if retention.keep_within.is_empty() && keep_counts.iter().all(|count| count.unwrap_or(0) == 0) {
                 errors.push(
                     &retention_path,
                     "would keep nothing: specify at least one rule, or omit it to keep everything",
@@ -242,7 +242,7 @@ impl Resource for BackupRepository {
         if let Some(old) = old
             && old.spec.uri != self.spec.uri
         {
-            errors.immutable(&spec.key("uri"));
+            errors.immutable(&spec_path.key("uri"));
         }
     }
 }

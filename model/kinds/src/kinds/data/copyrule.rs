@@ -270,29 +270,30 @@ impl Resource for CopyRule {
     /// Checks the rule's choice of datasets and Storages, its number of copies, and its durations.
     fn validate(&self, _old: Option<&Self>, errors: &mut FieldErrors) {
         let spec = &self.spec;
-        let at = Path::root("spec");
+        let spec_path = Path::root("spec");
         if spec.datasets.names.is_empty() && spec.datasets.selector.is_none() {
-            errors.required(&at.key("datasets"), "names or a selector");
+            errors.required(&spec_path.key("datasets"), "names or a selector");
         }
         for (index, name) in spec.datasets.names.iter().enumerate().filter(|(_, name)| name.contains('@')) {
             let why = "must be a name alone: a rule keeps the current version and all tagged ones";
-            errors.invalid(&at.key("datasets").key("names").index(index), name, why);
+            errors.invalid(&spec_path.key("datasets").key("names").index(index), name, why);
         }
         for (field, selector) in [("datasets", &spec.datasets.selector), ("storages", &spec.storages.selector)] {
-            selector.iter().for_each(|selector| selector.validate(&at.key(field).key("selector"), errors));
+            selector.iter().for_each(|selector| selector.validate(&spec_path.key(field).key("selector"), errors));
         }
-        spec.validate_paths(&at.key("storages").key("paths"), errors);
+        spec.validate_paths(&spec_path.key("storages").key("paths"), errors);
 
         // Check the number of copies, and the key by which they are spread.
         if !(1..=MAX_COPIES).contains(&spec.copies) {
-            errors.push(&at.key("copies"), format!("is {}, and must be between 1 and {MAX_COPIES}", spec.copies));
+            errors
+                .push(&spec_path.key("copies"), format!("is {}, and must be between 1 and {MAX_COPIES}", spec.copies));
         }
         // The longest label key has a prefix of 253 characters, a slash and a name of 63.
         let is_label_key =
             |text: &str| text.len() <= 317 && text.chars().all(|c| c.is_ascii_alphanumeric() || "-_./".contains(c));
         if !is_label_key(&spec.spread_by) {
             errors.invalid(
-                &at.key("spreadBy"),
+                &spec_path.key("spreadBy"),
                 &spec.spread_by,
                 "must be cloud, region, zone, cluster or a label's key",
             );
@@ -300,15 +301,15 @@ impl Resource for CopyRule {
         for (field, text) in
             [("replaceAfter", &spec.replace_after), ("verifyEvery", &spec.verify_every), ("interval", &spec.interval)]
         {
-            validate_duration(text.as_ref(), &at.key(field), errors);
+            validate_duration(text.as_ref(), &spec_path.key(field), errors);
         }
         if !spec.through.is_empty()
             && let Some(problem) = NameRule::Dns1123Subdomain.problem(&spec.through)
         {
-            errors.invalid(&at.key("through"), &spec.through, problem);
+            errors.invalid(&spec_path.key("through"), &spec.through, problem);
         }
         if !spec.keeps_none() {
-            validate_duration(spec.keep.as_ref(), &at.key("keep"), errors);
+            validate_duration(spec.keep.as_ref(), &spec_path.key("keep"), errors);
         }
     }
 }

@@ -517,20 +517,24 @@ impl Dataset {
 
         // Otherwise compare addresses: each is a URI together with its cluster for a folder, or its server for a
         // bucket.
-        let cluster =
+        let source_cluster =
             self.status.as_ref().and_then(|status| status.source_cluster.as_ref()).unwrap_or(&dataset_copy.cluster);
-        let place = |(mount, uri): &(Mount, Uri)| {
-            let text = uri.to_string();
+        let place_of_source = |(mount, uri): &(Mount, Uri)| {
+            let uri_text = uri.to_string();
             let options = &mount.options;
-            let secret = &mount.encrypt_options;
-            Place::new(&text, &if uri.is_folder() { cluster.clone() } else { server(&text, options, secret) })
+            let secret_options = &mount.encrypt_options;
+            Place::new(
+                &uri_text,
+                &if uri.is_folder() { source_cluster.clone() } else { server(&uri_text, options, secret_options) },
+            )
         };
         let sources = self.spec.readable_mounts();
-        let Some(copy) = dataset_copy.place() else { return false };
+        let Some(copy_place) = dataset_copy.place() else { return false };
         // Copies from earlier releases have no server recorded yet, so only their paths are compared.
-        let is_inside =
-            |source: Place| copy.contains(&source) || (copy.server.is_empty() && copy.contains_path(&source));
-        sources.iter().filter_map(place).any(is_inside)
+        let is_inside_copy = |source: Place| {
+            copy_place.contains(&source) || (copy_place.server.is_empty() && copy_place.contains_path(&source))
+        };
+        sources.iter().filter_map(place_of_source).any(is_inside_copy)
     }
 
     /// Like [`DatasetSpec::readable_mounts`], but after a cutover it returns the mirror. The mirror gets the spec's
@@ -593,13 +597,16 @@ impl Resource for Dataset {
         annotations::validate_read_contents(&self.metadata, errors);
         annotations::validate_load_first(&self.metadata, errors);
         crate::usage::validate_annotation(&self.metadata, errors);
-        let spec = Path::root("spec");
-        let mounts = spec.key("mounts");
+        let spec_path = Path::root("spec");
+        let mounts_path = spec_path.key("mounts");
         if self.spec.mounts.len() > MAX_MOUNTS {
-            errors.push(&mounts, format!("too many items: {}, must have at most {MAX_MOUNTS}", self.spec.mounts.len()));
+            errors.push(
+                &mounts_path,
+                format!("too many items: {}, must have at most {MAX_MOUNTS}", self.spec.mounts.len()),
+            );
         }
         if !matches!(self.spec.placement.as_str(), "" | "Exclusive" | "Shared") {
-            errors.invalid(&spec.key("placement"), &self.spec.placement, "must be Exclusive or Shared");
+            errors.invalid(&spec_path.key("placement"), &self.spec.placement, "must be Exclusive or Shared");
         }
 
         // Check the options, and each mount by itself.
@@ -607,14 +614,14 @@ impl Resource for Dataset {
         validate_options(
             &without_engine_options(&self.spec.shared_options, &self.spec.mounts, is_stored),
             &[],
-            &spec,
+            &spec_path,
             errors,
         );
-        validate_encrypt_options(&self.spec.shared_encrypt_options, &spec.key("sharedEncryptOptions"), errors);
+        validate_encrypt_options(&self.spec.shared_encrypt_options, &spec_path.key("sharedEncryptOptions"), errors);
         for (i, mount) in self.spec.mounts.iter().enumerate() {
-            validate_mount(mount, &mounts.index(i), errors);
+            validate_mount(mount, &mounts_path.index(i), errors);
             let options = without_engine_options(&mount.options, std::slice::from_ref(mount), is_stored);
-            validate_options(&options, &mount.encrypt_options, &mounts.index(i), errors);
+            validate_options(&options, &mount.encrypt_options, &mounts_path.index(i), errors);
         }
 
         // After a cutover, the patterns of all mounts are merged into one filter, which must be valid too.
@@ -623,7 +630,7 @@ impl Resource for Dataset {
             old_with_other_mounts.and_then(Self::cutover).filter(|cutover| cutover.replaces == self.spec.locations())
             && let Err(error) = cutover.filtered_source(&self.spec.mounts).filter().compile()
         {
-            errors.push(&mounts, format!("the patterns of all sources and of the cutover together: {error}"));
+            errors.push(&mounts_path, format!("the patterns of all sources and of the cutover together: {error}"));
         }
 
         // No two mounts may overlap in the dataset's tree.
@@ -632,7 +639,7 @@ impl Resource for Dataset {
                 self.spec.mounts.iter().take(i).any(|other| paths_collide(mount.tree_path(), other.tree_path()));
             if collides {
                 errors.invalid(
-                    &mounts.index(i).key("path"),
+                    &mounts_path.index(i).key("path"),
                     &format!("/{}", mount.tree_path()),
                     "is the same as, inside or above another mount's path; only a mount at / may have others inside it",
                 );

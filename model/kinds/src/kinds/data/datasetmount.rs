@@ -150,30 +150,30 @@ impl Resource for DatasetMount {
     common_methods!();
 
     fn validate(&self, old: Option<&Self>, errors: &mut FieldErrors) {
-        let spec = Path::root("spec");
+        let spec_path = Path::root("spec");
         if self.spec.dataset.is_empty() {
-            errors.required(&spec.key("dataset"), "the name of a dataset in the same namespace");
+            errors.required(&spec_path.key("dataset"), "the name of a dataset in the same namespace");
         }
-        validate_reference(&self.spec.version, &spec.key("version"), errors);
+        validate_reference(&self.spec.version, &spec_path.key("version"), errors);
         if self.spec.cluster.is_empty() {
-            errors.required(&spec.key("cluster"), "the name of a member cluster");
+            errors.required(&spec_path.key("cluster"), "the name of a member cluster");
         }
         let directory = &self.spec.directory;
-        let at = spec.key("directory");
+        let directory_field = spec_path.key("directory");
         if directory.is_empty() {
-            errors.required(&at, "an absolute path on the member's machine");
+            errors.required(&directory_field, "an absolute path on the member's machine");
         } else if !is_valid_directory(directory) {
-            errors.invalid(&at, directory, "must be an absolute path other than / without '.' and '..'");
+            errors.invalid(&directory_field, directory, "must be an absolute path other than / without '.' and '..'");
         }
         if !self.spec.node.is_empty()
             && let Some(problem) = NameRule::Dns1123Subdomain.problem(&self.spec.node)
         {
-            errors.invalid(&spec.key("node"), &self.spec.node, &problem);
+            errors.invalid(&spec_path.key("node"), &self.spec.node, &problem);
         }
         if let Some(old) = old
             && old.spec != self.spec
         {
-            errors.push(&spec, "cannot be changed: delete the mount and create another");
+            errors.push(&spec_path, "cannot be changed: delete the mount and create another");
         }
     }
 }

@@ -164,39 +164,40 @@ impl Resource for Placement {
 
     /// Checks the Placement's choice of datasets and clusters, its durations and its paths.
     fn validate(&self, _old: Option<&Self>, errors: &mut FieldErrors) {
-        let spec = Path::root("spec");
-        let datasets = spec.key("datasets");
+        let spec_path = Path::root("spec");
+        let datasets_path = spec_path.key("datasets");
         if self.spec.datasets.names.is_empty() && self.spec.datasets.selector.is_none() {
-            errors.required(&datasets, "names or a selector");
+            errors.required(&datasets_path, "names or a selector");
         }
         for (i, name) in self.spec.datasets.names.iter().enumerate().filter(|(_, name)| name.contains('@')) {
             errors.invalid(
-                &datasets.key("names").index(i),
+                &datasets_path.key("names").index(i),
                 name,
                 "must be a name alone: the version goes into spec.version",
             );
         }
         let selectors =
-            [(&self.spec.datasets.selector, datasets), (&self.spec.clusters.selector, spec.key("clusters"))];
-        for (selector, at) in selectors {
+            [(&self.spec.datasets.selector, datasets_path), (&self.spec.clusters.selector, spec_path.key("clusters"))];
+        for (selector, parent_path) in selectors {
             if let Some(selector) = selector {
-                selector.validate(&at.key("selector"), errors);
+                selector.validate(&parent_path.key("selector"), errors);
             }
         }
-        validate_reference(&self.spec.version, &spec.key("version"), errors);
+        validate_reference(&self.spec.version, &spec_path.key("version"), errors);
 
         // Check the settings for prefetching, failover and expiry.
         if self.spec.on_demand && (self.spec.pinned || !self.spec.paths.is_empty()) {
-            errors.push(&spec.key("onDemand"), "cannot be combined with paths or pinned, which fetch files ahead");
+            errors.push(&spec_path.key("onDemand"), "cannot be combined with paths or pinned, which fetch files ahead");
         }
         if self.spec.clusters.count == Some(0) {
-            errors.push(&spec.key("clusters").key("count"), "must be at least 1; omit it for all matching clusters");
+            errors
+                .push(&spec_path.key("clusters").key("count"), "must be at least 1; omit it for all matching clusters");
         }
         if let Some(text) = &self.spec.failover_after
             && self.failover_after().is_none()
         {
             errors.invalid(
-                &spec.key("failoverAfter"),
+                &spec_path.key("failoverAfter"),
                 text,
                 "must be a duration from 1s to 366 days, such as 5m or 1h",
             );
@@ -205,7 +206,7 @@ impl Resource for Placement {
             && self.expire_after_idle().is_none()
         {
             errors.invalid(
-                &spec.key("expireAfterIdle"),
+                &spec_path.key("expireAfterIdle"),
                 text,
                 "must be a duration from 1s to 3660d, such as 30d or 12h",
             );
@@ -217,7 +218,7 @@ impl Resource for Placement {
             let is_invalid_component =
                 |part: &str| part.is_empty() || part == "." || part == ".." || part.contains('\0');
             if !trimmed.is_empty() && trimmed.split('/').any(is_invalid_component) {
-                errors.invalid(&spec.key("paths").index(i), path, "must be a path without '..' or empty parts");
+                errors.invalid(&spec_path.key("paths").index(i), path, "must be a path without '..' or empty parts");
             }
         }
     }

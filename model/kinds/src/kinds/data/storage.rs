@@ -162,26 +162,24 @@ impl Resource for Storage {
 
     /// Checks the Storage's location, cluster, options and prices, and that an update keeps its location.
     fn validate(&self, old: Option<&Self>, errors: &mut FieldErrors) {
-        let spec = Path::root("spec");
-        validate_uri(&self.spec.uri, &spec.key("uri"), errors);
+        let spec_path = Path::root("spec");
+        validate_uri(&self.spec.uri, &spec_path.key("uri"), errors);
         if let Some(uri) = Uri::parse(&self.spec.uri).ok().filter(Uri::is_read_only) {
             let why = format!(
                 "{} is read-only: a Storage needs one of {}",
                 uri.scheme(),
                 backends::schemes(Backend::is_writable)
             );
-            errors.invalid(&spec.key("uri"), &self.spec.uri, why);
+            errors.invalid(&spec_path.key("uri"), &self.spec.uri, why);
         }
-        validate_options(&self.spec.options, &self.spec.encrypt_options, &spec, errors);
-        match NameRule::Dns1123Subdomain.problem(&self.spec.cluster) {
-            _ if self.spec.cluster.is_empty() => {
-                errors.required(&spec.key("cluster"), "the cluster that the location belongs to")
-            }
-            Some(problem) => errors.invalid(&spec.key("cluster"), &self.spec.cluster, problem),
-            None => {}
+        validate_options(&self.spec.options, &self.spec.encrypt_options, &spec_path, errors);
+        if self.spec.cluster.is_empty() {
+            errors.required(&spec_path.key("cluster"), "the cluster that the location belongs to");
+        } else if let Some(problem) = NameRule::Dns1123Subdomain.problem(&self.spec.cluster) {
+            errors.invalid(&spec_path.key("cluster"), &self.spec.cluster, problem);
         }
-        validate_duration(self.spec.check_every.as_ref(), &spec.key("checkEvery"), errors);
-        site::validate(&self.spec.cloud, &self.spec.region, &spec, errors);
+        validate_duration(self.spec.check_every.as_ref(), &spec_path.key("checkEvery"), errors);
+        site::validate(&self.spec.cloud, &self.spec.region, &spec_path, errors);
         for (field, price) in [
             ("pricePerGbMonth", self.spec.price_per_gb_month),
             ("pricePerThousandReads", self.spec.price_per_thousand_reads),
@@ -190,18 +188,18 @@ impl Resource for Storage {
             ("pricePerThousandRestores", self.spec.price_per_thousand_restores),
         ] {
             if price.is_some_and(|price| !price.is_finite() || price < 0.0) {
-                errors.push(&spec.key(field), "must be a number of at least 0");
+                errors.push(&spec_path.key(field), "must be a number of at least 0");
             }
         }
 
         // The URI is immutable. So is the cluster of a location that only that cluster can reach.
         if let Some(old) = old {
-            for (field, changed) in [
+            for (field, has_changed) in [
                 ("uri", old.spec.uri != self.spec.uri),
                 ("cluster", old.spec.cluster != self.spec.cluster && old.is_local()),
             ] {
-                if changed {
-                    errors.immutable(&spec.key(field));
+                if has_changed {
+                    errors.immutable(&spec_path.key(field));
                 }
             }
         }

@@ -207,13 +207,14 @@ impl<'de> Visitor<'de> for Reader {
     ///
     /// The fields are put in a fixed order, so that equal specs are stored as equal bytes.
     fn visit_map<A: MapAccess<'de>>(self, mut access: A) -> Result<Value, A::Error> {
-        let properties = &self.0["properties"];
+        let object_schema = self.0;
+        let properties = &object_schema["properties"];
         // This is set if the object is a map with arbitrary keys, and not a struct.
-        let map_value_schema = self.0.get("additionalProperties");
+        let map_value_schema = object_schema.get("additionalProperties");
         let mut fields = Map::new();
         while let Some(field) = access.next_key::<String>()? {
             let value = match properties.get(&field).or(map_value_schema) {
-                Some(schema) if map_value_schema.is_some() || is_required(self.0, &field) => {
+                Some(schema) if map_value_schema.is_some() || is_required(object_schema, &field) => {
                     Some(access.next_value_seed(Self(schema))?)
                 }
                 Some(schema) => access.next_value_seed(Optional(Self(schema)))?,
@@ -221,7 +222,7 @@ impl<'de> Visitor<'de> for Reader {
             };
             fields.extend(value.map(|value| (field, value)));
         }
-        if let Some(missing) = strings(&self.0["required"]).find(|field| !fields.contains_key(*field)) {
+        if let Some(missing) = strings(&object_schema["required"]).find(|field| !fields.contains_key(*field)) {
             return Err(Error::missing_field(missing));
         }
 

@@ -57,11 +57,11 @@ impl ClusterIssuerSpec {
         let is_plain =
             |text: &str| !text.is_empty() && text.chars().all(|c| c.is_ascii_alphanumeric() || "-_".contains(c));
         let mut segments = Vec::new();
-        for (wanted, given) in self.issuer.split('/').zip(issuer.split('/')) {
-            match wanted {
-                "*" if is_plain(given) => segments.push(given),
+        for (pattern_segment, issuer_segment) in self.issuer.split('/').zip(issuer.split('/')) {
+            match pattern_segment {
+                "*" if is_plain(issuer_segment) => segments.push(issuer_segment),
                 "*" => return None,
-                _ if wanted != given => return None,
+                _ if pattern_segment != issuer_segment => return None,
                 _ => {}
             }
         }
@@ -103,7 +103,7 @@ impl Resource for ClusterIssuer {
     /// join policy.
     fn validate(&self, _old: Option<&Self>, errors: &mut FieldErrors) {
         let spec = &self.spec;
-        let at = Path::root("spec");
+        let spec_path = Path::root("spec");
         let is_plain_https = Url::parse(&spec.issuer).is_ok_and(|url| {
             url.scheme() == "https" && url.query().is_none() && url.fragment().is_none() && url.username().is_empty()
         });
@@ -112,27 +112,31 @@ impl Resource for ClusterIssuer {
             |(index, segment): (usize, &str)| segment.contains('*') && (index < 3 || segment != "*");
         if !is_plain_https {
             let problem = "must be an https URL without query and fragment, exactly as the cluster writes it";
-            errors.invalid(&at.key("issuer"), &spec.issuer, problem);
+            errors.invalid(&spec_path.key("issuer"), &spec.issuer, problem);
         } else if spec.issuer.split('/').enumerate().any(has_misplaced_wildcard) {
-            errors.invalid(&at.key("issuer"), &spec.issuer, "a * must stand for a whole segment of the path");
+            errors.invalid(&spec_path.key("issuer"), &spec.issuer, "a * must stand for a whole segment of the path");
         } else if spec.issuer.contains('*') && !spec.keys.is_empty() {
-            errors.push(&at.key("keys"), "must be left out with a * in the issuer: each cluster has its own keys");
+            errors
+                .push(&spec_path.key("keys"), "must be left out with a * in the issuer: each cluster has its own keys");
         }
         for name in spec.policy.names.iter().filter(|name| spec.issuer.contains('*') && !name.contains('*')) {
             let problem = "must have a * like the issuer, or any of its clusters could take that name";
-            errors.invalid(&at.key("policy").key("names"), name, problem);
+            errors.invalid(&spec_path.key("policy").key("names"), name, problem);
         }
-        let has_keys = |set: serde_json::Value| set["keys"].as_array().is_some_and(|keys| !keys.is_empty());
+        let has_keys = |key_set: serde_json::Value| key_set["keys"].as_array().is_some_and(|keys| !keys.is_empty());
         if !spec.keys.is_empty() && !serde_json::from_str(&spec.keys).is_ok_and(has_keys) {
-            errors.push(&at.key("keys"), "must be what `kubectl get --raw /openid/v1/jwks` prints in the cluster");
+            errors
+                .push(&spec_path.key("keys"), "must be what `kubectl get --raw /openid/v1/jwks` prints in the cluster");
         }
         if !spec.ca_bundle.is_empty() && !spec.ca_bundle.contains("-----BEGIN CERTIFICATE-----") {
-            errors.push(&at.key("caBundle"), "must be certificates in PEM");
+            errors.push(&spec_path.key("caBundle"), "must be certificates in PEM");
         }
-        if !spec.service_account.is_empty() && spec.service_account.split('/').filter(|n| !n.is_empty()).count() != 2 {
-            errors.invalid(&at.key("serviceAccount"), &spec.service_account, "must be NAMESPACE/NAME");
+        if !spec.service_account.is_empty()
+            && spec.service_account.split('/').filter(|part| !part.is_empty()).count() != 2
+        {
+            errors.invalid(&spec_path.key("serviceAccount"), &spec.service_account, "must be NAMESPACE/NAME");
         }
-        spec.policy.validate(&at.key("policy"), errors);
+        spec.policy.validate(&spec_path.key("policy"), errors);
     }
 }
 

@@ -42,23 +42,31 @@ pub fn matches(pattern: &str, name: &str) -> bool {
 }
 
 impl JoinPolicy {
-    /// Checks the policy's name patterns, labels and limit. `at` is the policy's field path.
-    pub fn validate(&self, at: &Path, errors: &mut FieldErrors) {
+    /// Checks the policy's name patterns, labels and limit. Errors are reported below `policy_path`.
+    pub fn validate(&self, policy_path: &Path, errors: &mut FieldErrors) {
         for (field, patterns) in [("names", &self.names), ("approve", &self.approve)] {
             for pattern in patterns {
                 // A pattern is valid if it is a valid name with a letter in place of its one `*`.
                 if let Some(problem) = NameRule::Dns1035Label.problem(&pattern.replacen('*', "x", 1)) {
-                    errors.invalid(&at.key(field), pattern, format!("{problem}; one * may stand for any text"));
+                    errors.invalid(
+                        &policy_path.key(field),
+                        pattern,
+                        format!("{problem}; one * may stand for any text"),
+                    );
                 }
             }
         }
         for (key, value) in &self.labels {
             if let Some(problem) = label_key_problem(key).or_else(|| label_value_problem(value)) {
-                errors.invalid(&at.key("labels"), &format!("{key}={value}"), problem);
+                errors.invalid(&policy_path.key("labels"), &format!("{key}={value}"), problem);
             }
         }
         if let Some(count) = self.max_clusters.filter(|count| !(1..=MAX_CLUSTERS).contains(count)) {
-            errors.invalid(&at.key("maxClusters"), &count.to_string(), format!("must be from 1 to {MAX_CLUSTERS}"));
+            errors.invalid(
+                &policy_path.key("maxClusters"),
+                &count.to_string(),
+                format!("must be from 1 to {MAX_CLUSTERS}"),
+            );
         }
     }
 }

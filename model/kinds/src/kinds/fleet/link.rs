@@ -174,12 +174,12 @@ impl Resource for Link {
 
     /// Checks the Link's two ends, its bandwidth limits and windows, its limit on migrations, and its price.
     fn validate(&self, _old: Option<&Self>, errors: &mut FieldErrors) {
-        let spec = Path::root("spec");
+        let spec_path = Path::root("spec");
         for (field, text) in [("from", &self.spec.from), ("to", &self.spec.to)] {
             if text.is_empty() {
-                errors.required(&spec.key(field), "a cluster's name, cloud:NAME, or * for every cluster");
+                errors.required(&spec_path.key(field), "a cluster's name, cloud:NAME, or * for every cluster");
             } else if let Some(problem) = LinkEnd::of(text).problem() {
-                errors.invalid(&spec.key(field), text, problem);
+                errors.invalid(&spec_path.key(field), text, problem);
             }
         }
         if let (LinkEnd::Cluster(from), LinkEnd::Cluster(to)) =
@@ -188,28 +188,28 @@ impl Resource for Link {
             && !from.is_empty()
         {
             errors.invalid(
-                &spec.key("to"),
+                &spec_path.key("to"),
                 to,
                 "must name another cluster, not the one in from: bytes moved inside a cluster do not use a link",
             );
         }
-        check_bandwidth(&spec, self.spec.bandwidth_bytes_per_second, errors);
-        for (number, window) in self.spec.windows.iter().enumerate().take(MAX_WINDOWS) {
-            let at = spec.key("windows").index(number);
-            window.check(&at, errors);
-            check_bandwidth(&at, window.bandwidth_bytes_per_second, errors);
+        check_bandwidth(&spec_path, self.spec.bandwidth_bytes_per_second, errors);
+        for (index, window) in self.spec.windows.iter().enumerate().take(MAX_WINDOWS) {
+            let window_path = spec_path.key("windows").index(index);
+            window.check(&window_path, errors);
+            check_bandwidth(&window_path, window.bandwidth_bytes_per_second, errors);
         }
         if self.spec.windows.len() > MAX_WINDOWS {
             errors.push(
-                &spec.key("windows"),
+                &spec_path.key("windows"),
                 format!("too many items: {}, must have at most {MAX_WINDOWS}", self.spec.windows.len()),
             );
         }
         if self.spec.max_migrations == Some(0) {
-            errors.invalid(&spec.key("maxMigrations"), "0", "must be at least 1; leave it out for no limit");
+            errors.invalid(&spec_path.key("maxMigrations"), "0", "must be at least 1; leave it out for no limit");
         }
         if let Some(price) = self.spec.egress_price_per_gb.filter(|price| !price.is_finite() || *price < 0.0) {
-            errors.invalid(&spec.key("egressPricePerGB"), &price.to_string(), "must be a number of at least 0");
+            errors.invalid(&spec_path.key("egressPricePerGB"), &price.to_string(), "must be a number of at least 0");
         }
     }
 }

@@ -156,10 +156,12 @@ impl Resource for AccessGrant {
     /// Checks the grant's names, selectors and paths.
     fn validate(&self, _old: Option<&Self>, errors: &mut FieldErrors) {
         let spec = &self.spec;
-        let at = Path::root("spec");
+        let spec_path = Path::root("spec");
         if spec.namespaces.is_empty() && spec.namespace_selector.is_none() {
-            errors
-                .required(&at.key("namespaces"), "the namespaces that the grant is for, *, or spec.namespaceSelector");
+            errors.required(
+                &spec_path.key("namespaces"),
+                "the namespaces that the grant is for, *, or spec.namespaceSelector",
+            );
         }
         for (list_field, names, selector_field, selector) in [
             ("namespaces", &spec.namespaces, "namespaceSelector", &spec.namespace_selector),
@@ -168,33 +170,33 @@ impl Resource for AccessGrant {
             ("repositories", &spec.repositories, "repositorySelector", &spec.repository_selector),
         ] {
             for name in names {
-                validate_name(name, &at.key(list_field), errors);
+                validate_name(name, &spec_path.key(list_field), errors);
             }
             let Some(selector) = selector else { continue };
-            selector.validate(&at.key(selector_field), errors);
+            selector.validate(&spec_path.key(selector_field), errors);
             // A selector that requires no label would also match every object without labels.
-            if selector.match_labels.is_empty()
-                && selector.match_expressions.iter().all(|expression| expression.operator == Operator::DoesNotExist)
-            {
+            let requires_no_label = selector.match_labels.is_empty()
+                && selector.match_expressions.iter().all(|expression| expression.operator == Operator::DoesNotExist);
+            if requires_no_label {
                 errors.push(
-                    &at.key(selector_field),
+                    &spec_path.key(selector_field),
                     format!("must ask for a label; for all of them, put * into spec.{list_field}"),
                 );
             }
         }
         for (index, folder) in spec.folders.iter().enumerate() {
-            let at = at.key("folders").index(index);
-            validate_name(&folder.cluster, &at.key("cluster"), errors);
+            let folder_field = spec_path.key("folders").index(index);
+            validate_name(&folder.cluster, &folder_field.key("cluster"), errors);
             if folder.path.starts_with('/') {
-                validate_path(&folder.path, &at.key("path"), errors);
+                validate_path(&folder.path, &folder_field.key("path"), errors);
             } else {
-                errors.invalid(&at.key("path"), &folder.path, "must be an absolute path");
+                errors.invalid(&folder_field.key("path"), &folder.path, "must be an absolute path");
             }
         }
-        for (index, granted) in spec.storage_paths.iter().enumerate() {
-            let at = at.key("storagePaths").index(index);
-            validate_name(&granted.storage, &at.key("storage"), errors);
-            validate_path(&granted.path, &at.key("path"), errors);
+        for (index, storage_path) in spec.storage_paths.iter().enumerate() {
+            let entry_field = spec_path.key("storagePaths").index(index);
+            validate_name(&storage_path.storage, &entry_field.key("storage"), errors);
+            validate_path(&storage_path.path, &entry_field.key("path"), errors);
         }
     }
 }

@@ -53,38 +53,46 @@ impl Resource for IdentityGrant {
     /// an agent's identity.
     fn validate(&self, _old: Option<&Self>, errors: &mut FieldErrors) {
         let spec = &self.spec;
-        let at = Path::root("spec");
+        let spec_path = Path::root("spec");
         if spec.clusters.is_empty() {
-            errors.required(&at.key("clusters"), "the clusters whose identity is lent, or *");
+            errors.required(&spec_path.key("clusters"), "the clusters whose identity is lent, or *");
         }
         // Locations and programs are granted to namespaces, whereas a Storage serves all of them.
         let needs_namespaces = !spec.locations.is_empty() || spec.programs;
         if !needs_namespaces && spec.storages.is_empty() {
-            errors.required(&at.key("locations"), "buckets, spec.storages or spec.programs");
+            errors.required(&spec_path.key("locations"), "buckets, spec.storages or spec.programs");
         } else if !needs_namespaces && !spec.namespaces.is_empty() {
-            errors.push(&at.key("namespaces"), "must be left out: a Storage serves every namespace");
+            errors.push(&spec_path.key("namespaces"), "must be left out: a Storage serves every namespace");
         } else if needs_namespaces && spec.namespaces.is_empty() {
-            errors.required(&at.key("namespaces"), "the namespaces that the grant is for, or *");
+            errors.required(&spec_path.key("namespaces"), "the namespaces that the grant is for, or *");
         }
         for (field, names) in
             [("clusters", &spec.clusters), ("namespaces", &spec.namespaces), ("storages", &spec.storages)]
         {
             for name in names.iter().filter(|name| *name != ALL) {
                 if let Some(problem) = NameRule::Dns1123Subdomain.problem(name) {
-                    errors.invalid(&at.key(field), name, problem);
+                    errors.invalid(&spec_path.key(field), name, problem);
                 }
             }
         }
         for (index, location) in spec.locations.iter().enumerate() {
-            let at = at.key("locations").index(index);
-            validate_uri(&location.uri, &at.key("uri"), errors);
+            let location_path = spec_path.key("locations").index(index);
+            validate_uri(&location.uri, &location_path.key("uri"), errors);
             if Uri::parse(&location.uri).is_ok_and(|uri| !lending::takes_identity(&uri)) {
-                errors.invalid(&at.key("uri"), &location.uri, "must be in a store that takes credentials=agent");
+                errors.invalid(
+                    &location_path.key("uri"),
+                    &location.uri,
+                    "must be in a store that takes credentials=agent",
+                );
             } else if location.uri.contains('*') {
-                errors.invalid(&at.key("uri"), &location.uri, "must have no *: everything below a prefix is included");
+                errors.invalid(
+                    &location_path.key("uri"),
+                    &location.uri,
+                    "must have no *: everything below a prefix is included",
+                );
             }
             for key in location.options.keys().filter(|key| is_secret_option(key)) {
-                errors.push(&at.key("options").key(key), "is a secret, and must not appear in a grant");
+                errors.push(&location_path.key("options").key(key), "is a secret, and must not appear in a grant");
             }
         }
     }

@@ -108,44 +108,45 @@ impl IdentityProvider {
         if claims.get("iss").and_then(Value::as_str) != Some(spec.issuer.as_str()) {
             return Err(ClaimProblem::Issuer);
         }
-        if !texts(claims.get("aud")).any(|audience| spec.audiences.iter().any(|known| known == audience)) {
+        if !texts(claims.get("aud")).any(|audience| spec.audiences.iter().any(|accepted| accepted == audience)) {
             return Err(ClaimProblem::Audience { expected: spec.audiences.join(", ") });
         }
 
         // Check that the token is valid now, allowing for clock skew.
-        let time = |claim: &str| {
-            let seconds = claims.get(claim).and_then(|value| value.as_i64().or_else(|| whole_seconds(value)));
+        let time_in_claim = |key: &str| {
+            let seconds = claims.get(key).and_then(|value| value.as_i64().or_else(|| whole_seconds(value)));
             seconds.and_then(|seconds| Timestamp::from_second(seconds).ok())
         };
-        let until = time("exp").and_then(|exp| exp.checked_add(LEEWAY).ok()).filter(|until| *until > now);
-        let until = until.ok_or(ClaimProblem::Expired)?;
-        let soon = now.checked_add(LEEWAY).unwrap_or(now);
-        if claims.get("nbf").is_some() && time("nbf").is_none_or(|from| from > soon) {
+        let expiry_with_leeway = time_in_claim("exp").and_then(|expiry| expiry.checked_add(LEEWAY).ok());
+        let valid_until = expiry_with_leeway.filter(|expiry| *expiry > now).ok_or(ClaimProblem::Expired)?;
+        let latest_allowed_start = now.checked_add(LEEWAY).unwrap_or(now);
+        if claims.get("nbf").is_some() && time_in_claim("nbf").is_none_or(|start| start > latest_allowed_start) {
             return Err(ClaimProblem::NotYet);
         }
 
         // Read the user's name. An e-mail address is refused if the token marks it as unverified.
-        let claim = or_if_empty(&spec.username_claim, "sub");
-        let name = claims.get(claim).and_then(Value::as_str).filter(|name| !name.is_empty());
-        let name = name.ok_or_else(|| ClaimProblem::NoName { claim: claim.to_owned() })?;
-        if claim == "email" && claims.get("email_verified").is_some_and(|verified| *verified != Value::Bool(true)) {
+        let name_claim = or_if_empty(&spec.username_claim, "sub");
+        let name = claims.get(name_claim).and_then(Value::as_str).filter(|name| !name.is_empty());
+        let name = name.ok_or_else(|| ClaimProblem::NoName { claim: name_claim.to_owned() })?;
+        if name_claim == "email" && claims.get("email_verified").is_some_and(|verified| *verified != Value::Bool(true))
+        {
             return Err(ClaimProblem::Unverified);
         }
         let user = self.prefixed(spec.username_prefix.as_deref(), name)?;
 
         // Read the user's groups.
-        let claim = or_if_empty(&spec.groups_claim, "groups");
-        let group_names: Vec<&str> = texts(claims.get(claim)).collect();
+        let groups_claim = or_if_empty(&spec.groups_claim, "groups");
+        let group_names: Vec<&str> = texts(claims.get(groups_claim)).collect();
         // The token may say that its groups are stored elsewhere: as a distributed claim (OpenID Connect Core,
         // section 5.6.2), or with Entra's `hasgroups` in the implicit flow.
-        let are_groups_elsewhere =
-            claims["_claim_names"].get(claim).is_some() || (claim == "groups" && claims.get("hasgroups").is_some());
+        let are_groups_elsewhere = claims["_claim_names"].get(groups_claim).is_some()
+            || (groups_claim == "groups" && claims.get("hasgroups").is_some());
         let warning = (group_names.is_empty() && are_groups_elsewhere).then_some(GROUPS_LEFT_OUT);
         if group_names.len() > MAX_GROUPS {
             return Err(ClaimProblem::Groups { count: group_names.len() });
         }
         let groups = group_names.into_iter().map(|group| self.prefixed(spec.groups_prefix.as_deref(), group));
-        Ok(OidcUser { user, groups: groups.collect::<Result<_, _>>()?, until, warning })
+        Ok(OidcUser { user, groups: groups.collect::<Result<_, _>>()?, until: valid_until, warning })
     }
 
     /// The name of a user or group with its prefix, which defaults to the provider's name and a colon. Fails if the
@@ -204,29 +205,30 @@ impl Resource for IdentityProvider {
     common_methods!();
 
     fn validate(&self, _old: Option<&Self>, errors: &mut FieldErrors) {
-        let at = Path::root("spec");
+        let spec_path = Path::root("spec");
         let spec = &self.spec;
         let is_plain_https = Url::parse(&spec.issuer).is_ok_and(|url| {
             url.scheme() == "https" && url.query().is_none() && url.fragment().is_none() && url.username().is_empty()
         });
         if !is_plain_https {
             let problem = "must be an https URL without query and fragment, exactly as the provider writes it";
-            errors.invalid(&at.key("issuer"), &spec.issuer, problem);
+            errors.invalid(&spec_path.key("issuer"), &spec.issuer, problem);
         }
         if spec.audiences.iter().all(String::is_empty) {
-            errors.required(&at.key("audiences"), "the client id for which the provider issues this hub's tokens");
+            errors
+                .required(&spec_path.key("audiences"), "the client id for which the provider issues this hub's tokens");
         }
         for (field, prefix) in [("usernamePrefix", &spec.username_prefix), ("groupsPrefix", &spec.groups_prefix)] {
             if let Some(prefix) = prefix.as_deref().filter(|prefix| prefix.starts_with(RESERVED)) {
                 errors.invalid(
-                    &at.key(field),
+                    &spec_path.key(field),
                     prefix,
                     format!("names starting with {RESERVED} are reserved for the hub's own use"),
                 );
             }
         }
         if !spec.ca_bundle.is_empty() && !spec.ca_bundle.contains("-----BEGIN CERTIFICATE-----") {
-            errors.push(&at.key("caBundle"), "must be certificates in PEM");
+            errors.push(&spec_path.key("caBundle"), "must be certificates in PEM");
         }
     }
 }

@@ -69,11 +69,12 @@ pub fn counted<'a>(kinds: &'a [Kind], plural: &str) -> Option<&'a KindInfo> {
 impl Quota {
     /// Reports each key of `spec.objects` that does not name a kind which a Quota can limit.
     pub(crate) fn validate_kinds(&self, kinds: &[Kind], errors: &mut FieldErrors) {
-        let at = Path::root("spec").key("objects");
+        let objects_path = Path::root("spec").key("objects");
         for plural in self.spec.objects.keys().filter(|plural| counted(kinds, plural).is_none()) {
-            let known = kinds.iter().map(|kind| kind.info.plural).filter(|plural| counted(kinds, plural).is_some());
-            let problem = format!("must be one of {}", known.collect::<Vec<_>>().join(", "));
-            errors.invalid(&at, plural, problem);
+            let limitable_plurals =
+                kinds.iter().map(|kind| kind.info.plural).filter(|plural| counted(kinds, plural).is_some());
+            let problem = format!("must be one of {}", limitable_plurals.collect::<Vec<_>>().join(", "));
+            errors.invalid(&objects_path, plural, problem);
         }
     }
 }

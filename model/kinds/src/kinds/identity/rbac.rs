@@ -166,30 +166,37 @@ binding!(
 );
 
 /// Checks one rule of a role. A rule names either resources or non-resource paths, and paths need a ClusterRole.
-fn validate_rule(rule: &PolicyRule, at: &Path, scope: Scope, errors: &mut FieldErrors) {
+fn validate_rule(rule: &PolicyRule, rule_field: &Path, scope: Scope, errors: &mut FieldErrors) {
     if rule.verbs.is_empty() {
-        errors.required(&at.key("verbs"), "at least one verb, such as get, or *");
+        errors.required(&rule_field.key("verbs"), "at least one verb, such as get, or *");
     }
     if rule.non_resource_urls.is_empty() {
         if rule.api_groups.is_empty() {
-            errors.required(&at.key("apiGroups"), "at least one group, such as data.fluid.io; the core group is \"\"");
+            errors.required(
+                &rule_field.key("apiGroups"),
+                "at least one group, such as data.fluid.io; the core group is \"\"",
+            );
         }
         if rule.resources.is_empty() {
-            errors.required(&at.key("resources"), "at least one resource by its plural name, such as datasets, or *");
+            errors.required(
+                &rule_field.key("resources"),
+                "at least one resource by its plural name, such as datasets, or *",
+            );
         }
         return;
     }
-    let urls = at.key("nonResourceURLs");
+    let urls_field = rule_field.key("nonResourceURLs");
     if scope == Scope::Namespaced {
-        errors.push(&urls, "paths are not namespaced: put them in a ClusterRole");
+        errors.push(&urls_field, "paths are not namespaced: put them in a ClusterRole");
     }
     if !(rule.api_groups.is_empty() && rule.resources.is_empty() && rule.resource_names.is_empty()) {
-        errors.push(&urls, "a rule applies to resources or to paths, not both");
+        errors.push(&urls_field, "a rule applies to resources or to paths, not both");
     }
     for (i, url) in rule.non_resource_urls.iter().enumerate() {
-        let star_inside = url.find('*').is_some_and(|star| star + 1 != url.len());
-        if !(url == "*" || url.starts_with('/')) || star_inside {
-            errors.invalid(&urls.index(i), url, "must begin with '/', and may contain '*' only at the end");
+        let has_star_before_end = url.find('*').is_some_and(|star| star + 1 != url.len());
+        let has_valid_start = url == "*" || url.starts_with('/');
+        if !has_valid_start || has_star_before_end {
+            errors.invalid(&urls_field.index(i), url, "must begin with '/', and may contain '*' only at the end");
         }
     }
 }

@@ -235,69 +235,73 @@ impl DataFlow {
 
     /// Checks each step's name, its dependencies and its spec.
     fn check_steps(&self, errors: &mut FieldErrors) {
-        let at = Path::root("spec").key("steps");
+        let list_path = Path::root("spec").key("steps");
         let steps = &self.spec.steps;
         if steps.is_empty() {
-            errors.required(&at, "the steps to run");
+            errors.required(&list_path, "the steps to run");
         }
         if steps.len() > MAX_STEPS {
-            errors.push(&at, format!("too many items: {}, must have at most {MAX_STEPS}", steps.len()));
+            errors.push(&list_path, format!("too many items: {}, must have at most {MAX_STEPS}", steps.len()));
             return;
         }
         let dependencies = self.transitive_dependencies();
         for (number, step) in steps.iter().enumerate() {
-            let at = at.index(number);
+            let step_path = list_path.index(number);
             // The name must be unique, and short enough for `FLOW-STEP-RUN` to be a valid object name.
-            let longest = NameRule::Dns1035Label.longest().saturating_sub(self.metadata.name.len() + 1 + RUN_SUFFIX);
+            let max_name_length =
+                NameRule::Dns1035Label.longest().saturating_sub(self.metadata.name.len() + 1 + RUN_SUFFIX);
             if let Some(problem) = NameRule::Dns1035Label.problem(&step.name) {
-                errors.invalid(&at.key("name"), &step.name, problem);
-            } else if step.name.len() > longest {
-                let why = format!("must have at most {longest} characters, because operations are called FLOW-STEP");
-                errors.invalid(&at.key("name"), &step.name, why);
+                errors.invalid(&step_path.key("name"), &step.name, problem);
+            } else if step.name.len() > max_name_length {
+                let why =
+                    format!("must have at most {max_name_length} characters, because operations are called FLOW-STEP");
+                errors.invalid(&step_path.key("name"), &step.name, why);
             } else if steps[..number].iter().any(|other| other.name == step.name) {
-                errors.invalid(&at.key("name"), &step.name, "is the name of another step");
+                errors.invalid(&step_path.key("name"), &step.name, "is the name of another step");
             }
 
             // Each dependency must exist. A step that is among its own transitive dependencies is part of a cycle.
+            let step_dependencies = dependencies.get(step.name.as_str());
+            let is_in_cycle = step_dependencies.is_some_and(|names| names.contains(step.name.as_str()));
             for (index, name) in step.depends_on.iter().enumerate() {
-                let at = at.key("dependsOn").index(index);
+                let dependency_path = step_path.key("dependsOn").index(index);
                 if !steps.iter().any(|other| other.name == *name) {
-                    errors.invalid(&at, name, "is not a step of this flow");
-                } else if dependencies
-                    .get(step.name.as_str())
-                    .is_some_and(|dependencies| dependencies.contains(step.name.as_str()))
-                {
-                    errors.invalid(&at, name, "itself depends on this step, forming a cycle");
+                    errors.invalid(&dependency_path, name, "is not a step of this flow");
+                } else if is_in_cycle {
+                    errors.invalid(&dependency_path, name, "itself depends on this step, forming a cycle");
                 }
             }
             for field in FLOW_CONTROLLED_FIELDS.iter().filter(|field| step.spec.0.contains_key(**field)) {
-                errors.push(&at.key("spec").key(field), "is not allowed in a step: the flow determines when it runs");
+                errors.push(
+                    &step_path.key("spec").key(field),
+                    "is not allowed in a step: the flow determines when it runs",
+                );
             }
-            self.check_references(step, dependencies.get(step.name.as_str()), &at, errors);
+            self.check_references(step, step_dependencies, &step_path, errors);
         }
     }
 
     /// Checks the size of the steps after the parameters are substituted. The results of other steps are not known yet,
     /// and are checked when a step starts.
     fn check_expansion(&self, errors: &mut FieldErrors) {
-        let at = Path::root("spec").key("steps");
-        let lookup = |reference: &str| {
+        let steps_path = Path::root("spec").key("steps");
+        let parameter_value = |reference: &str| {
             let value = reference.strip_prefix("parameters.").and_then(|name| self.spec.parameters.get(name));
             Some(value.cloned().unwrap_or_default())
         };
-        let mut total = 0;
+        let mut total_bytes = 0;
         for (number, step) in self.spec.steps.iter().enumerate() {
             let conditions = step.conditions.iter().map(|condition| condition.value.as_str()).collect();
             for (field, value) in [("spec", Value::Object(step.spec.0.clone())), ("conditions", conditions)] {
-                match substitution::filled_bytes(&value, &lookup) {
-                    Ok(bytes) => total += bytes,
-                    Err(error) => return errors.push(&at.index(number).key(field), error.to_string()),
+                match substitution::filled_bytes(&value, &parameter_value) {
+                    Ok(bytes) => total_bytes += bytes,
+                    Err(error) => return errors.push(&steps_path.index(number).key(field), error.to_string()),
                 }
             }
-            if total > MAX_EXPANDED_BYTES {
+            if total_bytes > MAX_EXPANDED_BYTES {
                 let why =
                     format!("their references expand to more than {MAX_EXPANDED_BYTES} bytes in all: split the flow");
-                return errors.push(&at, why);
+                return errors.push(&steps_path, why);
             }
         }
     }
@@ -313,11 +317,12 @@ impl DataFlow {
             .collect();
         // Each round adds the dependencies of the known dependencies. No chain is longer than the number of steps.
         for _ in 0..self.spec.steps.len() {
-            let known = dependencies.clone();
-            for of_step in dependencies.values_mut() {
-                let further = of_step.iter().filter_map(|name| known.get(name)).flatten().copied();
-                let further: Vec<&str> = further.collect();
-                of_step.extend(further);
+            let previous_round = dependencies.clone();
+            for step_dependencies in dependencies.values_mut() {
+                let indirect_dependencies =
+                    step_dependencies.iter().filter_map(|name| previous_round.get(name)).flatten().copied();
+                let indirect_dependencies: Vec<&str> = indirect_dependencies.collect();
+                step_dependencies.extend(indirect_dependencies);
             }
         }
         dependencies
@@ -329,14 +334,14 @@ impl DataFlow {
         &self,
         step: &FlowStep,
         dependencies: Option<&BTreeSet<&str>>,
-        at: &Path,
+        step_path: &Path,
         errors: &mut FieldErrors,
     ) {
-        let mut used = references(&Value::Object(step.spec.0.clone()));
+        let mut used_references = references(&Value::Object(step.spec.0.clone()));
         let conditions = step.conditions.iter().map(|condition| Value::String(condition.value.clone()));
-        used.extend(conditions.flat_map(|text| references(&text)));
+        used_references.extend(conditions.flat_map(|text| references(&text)));
         let mut uses_step_results = false;
-        for reference in used {
+        for reference in used_references {
             let problem = match reference.split('.').collect::<Vec<_>>().as_slice() {
                 ["parameters", name] if self.spec.parameters.contains_key(*name) => continue,
                 ["parameters", ..] => "is not a parameter of this flow",
@@ -347,7 +352,7 @@ impl DataFlow {
                 ["steps", ..] => "must be a field of a step that this one depends on: steps.NAME.FIELD",
                 _ => "must begin with parameters or steps",
             };
-            errors.invalid(&at.key("spec"), &format!("${{{reference}}}"), problem);
+            errors.invalid(&step_path.key("spec"), &format!("${{{reference}}}"), problem);
         }
         // Step outputs are not known yet, so such an operation is validated when it is created.
         if uses_step_results || !errors.is_empty() {
@@ -355,9 +360,10 @@ impl DataFlow {
         }
         let Some(object) = self.first_operation(step) else { return };
         match (step.kind.kind().validate)(&object, None) {
-            Err(error) => errors.push(&at.key("spec"), fluvial_base::causes::chain(&error)),
+            Err(error) => errors.push(&step_path.key("spec"), fluvial_base::causes::chain(&error)),
             Ok(step_errors) => {
-                let with_step_path = |error: FieldError| FieldError { field: format!("{at}.{}", error.field), ..error };
+                let with_step_path =
+                    |error: FieldError| FieldError { field: format!("{step_path}.{}", error.field), ..error };
                 errors.0.extend(step_errors.0.into_iter().map(with_step_path));
             }
         }
@@ -399,15 +405,15 @@ impl Resource for DataFlow {
             self.check_expansion(errors);
         }
         self.check_steps(errors);
-        let when =
+        let timing_fields =
             (self.spec.common.policy.as_str(), self.spec.common.schedule.as_str(), self.spec.common.trigger.as_ref());
         let has_run_after = false;
-        trigger::check(&self.metadata, when, has_run_after, errors);
-        let events = self.spec.common.trigger.iter().flat_map(|trigger| &trigger.events);
-        if events.into_iter().any(|rule| matches!(rule.event, EventKind::SourceChanged | EventKind::CacheBelow)) {
-            let at = Path::root("spec").key("trigger").key("events");
+        trigger::check(&self.metadata, timing_fields, has_run_after, errors);
+        let event_rules = self.spec.common.trigger.iter().flat_map(|trigger| &trigger.events);
+        if event_rules.into_iter().any(|rule| matches!(rule.event, EventKind::SourceChanged | EventKind::CacheBelow)) {
+            let events_path = Path::root("spec").key("trigger").key("events");
             errors.push(
-                &at,
+                &events_path,
                 "SourceChanged and CacheBelow apply only to operations on a single dataset: use OperationEnded",
             );
         }

@@ -174,43 +174,43 @@ impl Resource for DataLoad {
 
     /// Checks the load's dataset, its target paths and its schedule, and that an update changes only what may change.
     fn validate(&self, old: Option<&Self>, errors: &mut FieldErrors) {
-        let spec = Path::root("spec");
+        let spec_path = Path::root("spec");
         if self.spec.dataset.name.is_empty() {
-            errors.required(&spec.key("dataset").key("name"), "the dataset to load");
+            errors.required(&spec_path.key("dataset").key("name"), "the dataset to load");
         }
         let namespace = &self.spec.dataset.namespace;
         if !namespace.is_empty() && *namespace != self.metadata.namespace {
-            let at = spec.key("dataset").key("namespace");
-            errors.invalid(&at, namespace, "must be the operation's own namespace");
+            let namespace_field = spec_path.key("dataset").key("namespace");
+            errors.invalid(&namespace_field, namespace, "must be the operation's own namespace");
         }
-        validate_reference(&self.spec.version, &spec.key("version"), errors);
+        validate_reference(&self.spec.version, &spec_path.key("version"), errors);
 
         // Check the files and directories to load.
         if self.spec.target.len() > MAX_TARGETS {
             let message = format!("too many items: {}, must have at most {MAX_TARGETS}", self.spec.target.len());
-            errors.push(&spec.key("target"), message);
+            errors.push(&spec_path.key("target"), message);
         }
         for (number, target) in self.spec.target.iter().enumerate() {
-            let at = spec.key("target").index(number);
+            let target_field = spec_path.key("target").index(number);
             let path = target.path.trim_matches('/');
             if let Err(error) = RelativePath::parse(path)
                 && !path.is_empty()
             {
-                errors.invalid(&at.key("path"), &target.path, error.to_string());
+                errors.invalid(&target_field.key("path"), &target.path, error.to_string());
             }
             if target.path.is_empty() {
-                errors.required(&at.key("path"), "a path in the dataset: use / for the whole dataset");
+                errors.required(&target_field.key("path"), "a path in the dataset: use / for the whole dataset");
             }
             if target.replicas.is_some_and(|replicas| replicas < 1) {
-                errors.push(&at.key("replicas"), "must be at least 1");
+                errors.push(&target_field.key("replicas"), "must be at least 1");
             }
         }
 
         // Check when the load runs.
         operation::check_run_after(OperationKind::DataLoad, &self.metadata, self.spec.run_after.as_ref(), errors);
-        let when =
+        let timing_fields =
             (self.spec.common.policy.as_str(), self.spec.common.schedule.as_str(), self.spec.common.trigger.as_ref());
-        trigger::check(&self.metadata, when, self.spec.run_after.is_some(), errors);
+        trigger::check(&self.metadata, timing_fields, self.spec.run_after.is_some(), errors);
         if let Some(old) = old {
             operation::check_update! {
                 DataLoadSpec, old, self, errors;

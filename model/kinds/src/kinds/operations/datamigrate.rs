@@ -419,52 +419,55 @@ impl Resource for DataMigrate {
     /// Checks the source and the target, the options of the mode and the schedule, and that an update changes only what
     /// may change.
     fn validate(&self, old: Option<&Self>, errors: &mut FieldErrors) {
-        let spec = Path::root("spec");
+        let spec_path = Path::root("spec");
         // The source is either a dataset or an external location, and decides which targets are valid.
         match (&self.spec.from.dataset, &self.spec.from.external_storage) {
             (Some(_), Some(_)) => {
-                errors.push(&spec.key("from").key("externalStorage"), "must not be set when there is also a dataset");
+                errors.push(
+                    &spec_path.key("from").key("externalStorage"),
+                    "must not be set when there is also a dataset",
+                );
             }
-            (None, Some(outside)) => self.check_import(outside, &spec, errors),
+            (None, Some(external_source)) => self.check_import(external_source, &spec_path, errors),
             (Some(dataset), None) if !dataset.name.is_empty() => {
                 if !dataset.path.is_empty() {
                     errors.invalid(
-                        &spec.key("from").key("dataset").key("path"),
+                        &spec_path.key("from").key("dataset").key("path"),
                         &dataset.path,
                         "migrating part of a dataset is not supported: omit this field",
                     );
                 }
-                self.check_namespace(dataset, &spec.key("from"), errors);
+                self.check_namespace(dataset, &spec_path.key("from"), errors);
                 if self.spec.to.dataset.is_some() {
                     let why = "can only receive data from an external location: specify a Storage or externalStorage";
-                    errors.push(&spec.key("to").key("dataset"), why);
+                    errors.push(&spec_path.key("to").key("dataset"), why);
                 }
-                self.check_target(&spec.key("to"), errors);
+                self.check_target(&spec_path.key("to"), errors);
             }
             _ => {
-                errors.required(&spec.key("from").key("dataset").key("name"), "the dataset to migrate");
-                self.check_target(&spec.key("to"), errors);
+                errors.required(&spec_path.key("from").key("dataset").key("name"), "the dataset to migrate");
+                self.check_target(&spec_path.key("to"), errors);
             }
         }
 
         // Check the options.
-        self.check_mode(&spec, errors);
-        self.check_copy_options(old, &spec, errors);
-        self.check_combinations(&spec, errors);
-        self.check_limits(&spec, errors);
-        self.check_through(&spec, errors);
-        if self.spec.parallelism.is_some_and(|n| n == 0 || n > MAX_STREAMS) {
-            errors.push(&spec.key("parallelism"), format!("must be between 1 and {MAX_STREAMS}"));
+        self.check_mode(&spec_path, errors);
+        self.check_copy_options(old, &spec_path, errors);
+        self.check_combinations(&spec_path, errors);
+        self.check_limits(&spec_path, errors);
+        self.check_through(&spec_path, errors);
+        if self.spec.parallelism.is_some_and(|streams| streams == 0 || streams > MAX_STREAMS) {
+            errors.push(&spec_path.key("parallelism"), format!("must be between 1 and {MAX_STREAMS}"));
         }
         if self.spec.max_cost.is_some_and(|max| !max.is_finite() || max < 0.0) {
-            errors.push(&spec.key("maxCost"), "must not be negative");
+            errors.push(&spec_path.key("maxCost"), "must not be negative");
         }
 
         // Check when the operation runs.
         operation::check_run_after(OperationKind::DataMigrate, &self.metadata, self.spec.run_after.as_ref(), errors);
-        let when =
+        let timing_fields =
             (self.spec.common.policy.as_str(), self.spec.common.schedule.as_str(), self.spec.common.trigger.as_ref());
-        trigger::check(&self.metadata, when, self.spec.run_after.is_some(), errors);
+        trigger::check(&self.metadata, timing_fields, self.spec.run_after.is_some(), errors);
         if let Some(old) = old {
             operation::check_update! {
                 DataMigrateSpec, old, self, errors;

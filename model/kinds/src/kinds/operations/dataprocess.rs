@@ -328,19 +328,21 @@ impl DataProcessSpec {
 
     /// Validates the main dataset's fields, the version references, the retries, the timeout and the processor.
     fn check(&self, errors: &mut FieldErrors) {
-        let spec = Path::root("spec");
-        let at = spec.key("dataset");
+        let spec_field = Path::root("spec");
+        let dataset_field = spec_field.key("dataset");
         if self.dataset.name.is_empty() {
-            errors.required(&at.key("name"), "the dataset to process");
+            errors.required(&dataset_field.key("name"), "the dataset to process");
         }
 
         // Check the version references of all mounted datasets.
-        let claimed = self.claims().into_iter().map(|claim| (spec.key("processor"), claim.version));
-        for (at, version) in claimed.chain([(at.key("version"), self.dataset.version.clone())]) {
+        let claim_versions = self.claims().into_iter().map(|claim| (spec_field.key("processor"), claim.version));
+        for (version_field, version) in
+            claim_versions.chain([(dataset_field.key("version"), self.dataset.version.clone())])
+        {
             if let Some(version) = version.as_deref()
                 && let Some(problem) = reference_problem(version)
             {
-                errors.invalid(&at, version, format!("a version's number, tag or root {problem}"));
+                errors.invalid(&version_field, version, format!("a version's number, tag or root {problem}"));
             }
         }
 
@@ -348,27 +350,32 @@ impl DataProcessSpec {
         let mount_path = &self.dataset.mount_path;
         let has_dots_or_nul =
             |path: &str| path.split('/').any(|part| part == ".." || part == ".") || path.contains('\0');
+        let is_below_root = mount_path.starts_with('/') && !mount_path.trim_matches('/').is_empty();
         if mount_path.is_empty() {
-            errors.required(&at.key("mountPath"), "the path at which the dataset is mounted, such as /data");
-        } else if !mount_path.starts_with('/') || mount_path.trim_matches('/').is_empty() || has_dots_or_nul(mount_path)
-        {
+            errors.required(&dataset_field.key("mountPath"), "the path at which the dataset is mounted, such as /data");
+        } else if !is_below_root || has_dots_or_nul(mount_path) {
             errors.invalid(
-                &at.key("mountPath"),
+                &dataset_field.key("mountPath"),
                 mount_path,
                 "must be an absolute path other than / without '.' and '..'",
             );
         }
-        if let Some(part) = self.dataset.sub_path.as_ref().filter(|part| part.starts_with('/') || has_dots_or_nul(part))
+        if let Some(sub_path) = &self.dataset.sub_path
+            && (sub_path.starts_with('/') || has_dots_or_nul(sub_path))
         {
-            errors.invalid(&at.key("subPath"), part, "must be a path in the dataset, without a leading /");
+            errors.invalid(
+                &dataset_field.key("subPath"),
+                sub_path,
+                "must be a path in the dataset, without a leading /",
+            );
         }
         if let Some(retries) = self.retries.filter(|retries| *retries > MAX_RETRIES) {
-            errors.invalid(&spec.key("retries"), &retries.to_string(), format!("must be at most {MAX_RETRIES}"));
+            errors.invalid(&spec_field.key("retries"), &retries.to_string(), format!("must be at most {MAX_RETRIES}"));
         }
         if self.timeout_seconds == Some(0) {
-            errors.push(&spec.key("timeoutSeconds"), "must be at least 1");
+            errors.push(&spec_field.key("timeoutSeconds"), "must be at least 1");
         }
-        self.processor.check(mount_path, &spec.key("processor"), errors);
+        self.processor.check(mount_path, &spec_field.key("processor"), errors);
     }
 }
 
@@ -391,26 +398,26 @@ fn claimed_dataset(mount: &Value, volumes: &[Value]) -> Option<ClaimedDataset> {
 impl Processor {
     /// Checks that there is exactly one of a job and a script, and that a script mounts nothing else at the dataset's
     /// `mount_path`.
-    fn check(&self, mount_path: &str, at: &Path, errors: &mut FieldErrors) {
+    fn check(&self, mount_path: &str, processor_field: &Path, errors: &mut FieldErrors) {
         match (&self.job, &self.script) {
-            (Some(_), Some(_)) => errors.push(at, "must have a job or a script, not both"),
-            (None, None) => errors.required(at, "a job or a script"),
+            (Some(_), Some(_)) => errors.push(processor_field, "must have a job or a script, not both"),
+            (None, None) => errors.required(processor_field, "a job or a script"),
             (Some(job), None) => {
                 let containers = job.pod_spec.as_ref().and_then(|pod| pod.0.get("containers")?.as_array());
                 if containers.is_none_or(Vec::is_empty) {
-                    errors.required(&at.key("job").key("podSpec").key("containers"), "what to run");
+                    errors.required(&processor_field.key("job").key("podSpec").key("containers"), "what to run");
                 }
             }
             (None, Some(script)) => {
                 if script.source.is_empty() {
-                    errors.required(&at.key("script").key("source"), "the script's text");
+                    errors.required(&processor_field.key("script").key("source"), "the script's text");
                 }
                 let collides = |mount: &VolumeMount| mount.0.get("mountPath").is_some_and(|path| path == mount_path);
-                for (number, _) in
-                    script.volume_mounts.iter().flatten().enumerate().filter(|(_, mount)| collides(mount))
+                for (index, _) in script.volume_mounts.iter().flatten().enumerate().filter(|(_, mount)| collides(mount))
                 {
-                    let at = at.key("script").key("volumeMounts").index(number).key("mountPath");
-                    errors.invalid(&at, mount_path, "is where the dataset is mounted");
+                    let colliding_field =
+                        processor_field.key("script").key("volumeMounts").index(index).key("mountPath");
+                    errors.invalid(&colliding_field, mount_path, "is where the dataset is mounted");
                 }
             }
         }

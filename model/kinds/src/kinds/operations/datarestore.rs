@@ -95,20 +95,24 @@ impl DataRestoreSpec {
 impl DataRestore {
     /// Requires exactly one target: a Storage, or a directory on a member's machine.
     fn check_target(&self, errors: &mut FieldErrors) {
-        let spec = Path::root("spec");
+        let spec_field = Path::root("spec");
         match (&self.spec.directory, self.spec.storage.is_empty()) {
-            (None, true) => errors.required(&spec.key("storage"), "a Storage, or spec.directory"),
-            (Some(_), false) => errors.push(&spec.key("directory"), "cannot be set together with spec.storage"),
+            (None, true) => errors.required(&spec_field.key("storage"), "a Storage, or spec.directory"),
+            (Some(_), false) => errors.push(&spec_field.key("directory"), "cannot be set together with spec.storage"),
             (Some(directory), true) => {
-                let at = spec.key("directory");
+                let directory_field = spec_field.key("directory");
                 if directory.cluster.is_empty() {
-                    errors.required(&at.key("cluster"), "the member whose machine has the directory");
+                    errors.required(&directory_field.key("cluster"), "the member whose machine has the directory");
                 }
                 let path = directory.path.as_str();
                 let is_below_root = path.starts_with('/') && !path.trim_matches('/').is_empty();
                 let has_dot_component = path.split('/').any(|part| part == "." || part == "..");
                 if !is_below_root || has_dot_component || path.contains('\0') {
-                    errors.invalid(&at.key("path"), path, "must be an absolute path other than / without '.' and '..'");
+                    errors.invalid(
+                        &directory_field.key("path"),
+                        path,
+                        "must be an absolute path other than / without '.' and '..'",
+                    );
                 }
             }
             (None, false) => {}
@@ -117,7 +121,7 @@ impl DataRestore {
 
     /// Rejects changes to what is restored and where. Only the settings that control how and when it runs may change.
     fn check_update(&self, old: &Self, errors: &mut FieldErrors) {
-        let spec = Path::root("spec");
+        let spec_path = Path::root("spec");
         // The fields that may change are blanked, so that the comparison ignores them.
         let fixed_part = |spec: &DataRestoreSpec| DataRestoreSpec {
             parallelism: None,
@@ -141,10 +145,10 @@ impl DataRestore {
         };
         let changes_policy = old.repetition().is_none() != self.repetition().is_none();
         if fixed_part(&old.spec) != fixed_part(&self.spec) || changes_policy {
-            errors.push(&spec, "cannot be changed: create another operation");
+            errors.push(&spec_path, "cannot be changed: create another operation");
         }
         if old.spec.common.cancel && !self.spec.common.cancel {
-            errors.push(&spec.key("cancel"), "cannot be undone: create another operation");
+            errors.push(&spec_path.key("cancel"), "cannot be undone: create another operation");
         }
     }
 
@@ -200,37 +204,37 @@ impl Resource for DataRestore {
 
     /// Checks what is restored, to where and when, and that an update changes only what may change.
     fn validate(&self, old: Option<&Self>, errors: &mut FieldErrors) {
-        let spec = Path::root("spec");
-        for (field, value, what) in [
+        let spec_path = Path::root("spec");
+        for (field, value, description) in [
             ("dataset", &self.spec.dataset, "the name of the dataset to fill"),
             ("repository", &self.spec.repository, "the name of a BackupRepository"),
         ] {
             if value.is_empty() {
-                errors.required(&spec.key(field), what);
+                errors.required(&spec_path.key(field), description);
             }
         }
         if !self.spec.dataset.is_empty()
             && let Some(problem) = NameRule::Dns1035Label.problem(&self.spec.dataset)
         {
-            errors.invalid(&spec.key("dataset"), &self.spec.dataset, problem);
+            errors.invalid(&spec_path.key("dataset"), &self.spec.dataset, problem);
         }
         if !self.spec.from_dataset.is_empty()
             && self.spec.from_dataset.split('/').filter(|part| !part.is_empty()).count() != 2
         {
-            errors.invalid(&spec.key("fromDataset"), &self.spec.from_dataset, "must be NAMESPACE/NAME");
+            errors.invalid(&spec_path.key("fromDataset"), &self.spec.from_dataset, "must be NAMESPACE/NAME");
         }
         let snapshot = self.spec.snapshot.as_str();
         if !matches!(snapshot, "" | "latest") && !snapshot.chars().all(|c| matches!(c, '0'..='9' | 'a'..='f')) {
-            errors.invalid(&spec.key("snapshot"), snapshot, "must be latest or a prefix of a snapshot id");
+            errors.invalid(&spec_path.key("snapshot"), snapshot, "must be latest or a prefix of a snapshot id");
         }
         for (i, path) in self.spec.paths.iter().enumerate() {
             if let Err(problem) = RelativePath::parse(path.trim_matches('/')) {
-                errors.invalid(&spec.key("paths").index(i), path, problem);
+                errors.invalid(&spec_path.key("paths").index(i), path, problem);
             }
         }
         self.check_target(errors);
-        if self.spec.parallelism.is_some_and(|n| n == 0 || n > MAX_STREAMS) {
-            errors.push(&spec.key("parallelism"), format!("must be between 1 and {MAX_STREAMS}"));
+        if self.spec.parallelism.is_some_and(|streams| streams == 0 || streams > MAX_STREAMS) {
+            errors.push(&spec_path.key("parallelism"), format!("must be between 1 and {MAX_STREAMS}"));
         }
         self.check_repetition(errors);
         if let Some(old) = old {

@@ -131,16 +131,16 @@ fn suffix_multiplier(suffix: &str) -> Option<f64> {
 
 /// Reads an optional number of bytes that may be written as a quantity, such as `10Ti`.
 pub(crate) fn bytes<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Option<u64>, D::Error> {
-    let given = Value::deserialize(deserializer)?;
-    let bytes = match &given {
+    let value = Value::deserialize(deserializer)?;
+    let bytes = match &value {
         Value::Null => return Ok(None),
         Value::Number(number) => number.as_u64().or_else(|| Quantity::Number(number.clone()).bytes()),
         Value::String(text) => text.parse().ok().or_else(|| Quantity::Text(text.clone()).bytes()),
         _ => None,
     };
     let problem = || {
-        let given = crate::names::printable(&given.to_string());
-        serde::de::Error::custom(format!("{given} is not a number of bytes, such as 1000000, 500G or 10Ti"))
+        let value = crate::names::printable(&value.to_string());
+        serde::de::Error::custom(format!("{value} is not a number of bytes, such as 1000000, 500G or 10Ti"))
     };
     bytes.map(Some).ok_or_else(problem)
 }

@@ -212,78 +212,84 @@ pub(crate) fn check(
     has_run_after: bool,
     errors: &mut FieldErrors,
 ) {
-    let spec = Path::root("spec");
+    let spec_path = Path::root("spec");
     if !matches!(policy, "" | "Once" | "Cron" | "OnEvent") {
-        return errors.invalid(&spec.key("policy"), policy, "must be Once, Cron or OnEvent");
+        return errors.invalid(&spec_path.key("policy"), policy, "must be Once, Cron or OnEvent");
     }
     let Some(repetition) = Repetition::of(policy, schedule, trigger) else { return };
-    let longest = NameRule::Dns1035Label.longest() - RUN_SUFFIX;
-    if metadata.name.len() > longest {
-        let why = format!("must have at most {longest} characters, because its runs' names add a suffix");
+    let max_name_length = NameRule::Dns1035Label.longest() - RUN_SUFFIX;
+    if metadata.name.len() > max_name_length {
+        let why = format!("must have at most {max_name_length} characters, because its runs' names add a suffix");
         errors.invalid(&Path::root("metadata").key("name"), &metadata.name, why);
     }
     if has_run_after {
         let why = "cannot be set on a recurring operation: use policy OnEvent, with the event OperationEnded";
-        errors.push(&spec.key("runAfter"), why);
+        errors.push(&spec_path.key("runAfter"), why);
     }
 
     // `OnEvent` has no schedule and needs valid event rules. `Cron` needs a schedule that occurs at some time.
-    let at = spec.key("trigger");
-    let given = &repetition.trigger;
-    let Some(schedule) = &repetition.schedule else { return check_events(&at.key("events"), &given.events, errors) };
+    let trigger_path = spec_path.key("trigger");
+    let trigger_settings = &repetition.trigger;
+    let Some(schedule) = &repetition.schedule else {
+        return check_events(&trigger_path.key("events"), &trigger_settings.events, errors);
+    };
     if schedule.is_empty() {
-        return errors.required(&spec.key("schedule"), "when it runs, such as \"*/2 * * * *\" for every two minutes");
+        return errors
+            .required(&spec_path.key("schedule"), "when it runs, such as \"*/2 * * * *\" for every two minutes");
     }
-    match CronSchedule::read(schedule, &given.time_zone) {
-        Err(("timeZone", why)) => errors.invalid(&at.key("timeZone"), &given.time_zone, why),
-        Err((_, why)) => errors.invalid(&spec.key("schedule"), schedule, why),
-        Ok(parsed) if parsed.next(Timestamp::UNIX_EPOCH).is_none() => {
-            errors.invalid(&spec.key("schedule"), schedule, "never comes");
+    match CronSchedule::read(schedule, &trigger_settings.time_zone) {
+        Err(("timeZone", why)) => errors.invalid(&trigger_path.key("timeZone"), &trigger_settings.time_zone, why),
+        Err((_, why)) => errors.invalid(&spec_path.key("schedule"), schedule, why),
+        Ok(cron) if cron.next(Timestamp::UNIX_EPOCH).is_none() => {
+            errors.invalid(&spec_path.key("schedule"), schedule, "never comes");
         }
         Ok(_) => {}
     }
 }
 
 /// Validates the event rules of `policy: OnEvent`: each has the fields that its event needs, and no others.
-fn check_events(at: &Path, events: &[EventRule], errors: &mut FieldErrors) {
+fn check_events(events_path: &Path, events: &[EventRule], errors: &mut FieldErrors) {
     if events.is_empty() {
-        errors.required(at, "the events that trigger it, such as {event: SourceChanged}");
+        errors.required(events_path, "the events that trigger it, such as {event: SourceChanged}");
     }
     if events.len() > MAX_EVENTS {
-        errors.push(at, format!("too many items: {}, must have at most {MAX_EVENTS}", events.len()));
+        errors.push(events_path, format!("too many items: {}, must have at most {MAX_EVENTS}", events.len()));
     }
-    for (number, rule) in events.iter().enumerate() {
-        let at = at.index(number);
+    for (index, rule) in events.iter().enumerate() {
+        let rule_path = events_path.index(index);
         match (rule.event, &rule.operation) {
             (EventKind::OperationEnded, None) => {
-                errors.required(&at.key("operation"), "the kind and name of the operation whose end is the trigger");
+                errors.required(
+                    &rule_path.key("operation"),
+                    "the kind and name of the operation whose end is the trigger",
+                );
             }
             (EventKind::OperationEnded, Some(_)) | (_, None) => {}
-            (_, Some(_)) => errors.push(&at.key("operation"), "is only valid for the OperationEnded event"),
+            (_, Some(_)) => errors.push(&rule_path.key("operation"), "is only valid for the OperationEnded event"),
         }
         let needs_percent = rule.event == EventKind::CacheBelow;
         let has_valid_percent = rule.percent.is_some_and(|percent| (1..=100).contains(&percent));
         if needs_percent != has_valid_percent {
             errors.push(
-                &at.key("percent"),
+                &rule_path.key("percent"),
                 "must be from 1 to 100 for the CacheBelow event, and is not valid for others",
             );
         }
         let cluster_events = [EventKind::ClusterReady, EventKind::ClusterLost, EventKind::CacheBelow];
         if rule.cluster.is_some() && !cluster_events.contains(&rule.event) {
-            errors.push(&at.key("cluster"), "is only valid for events of clusters and caches");
+            errors.push(&rule_path.key("cluster"), "is only valid for events of clusters and caches");
         }
         let is_cloud_event = rule.event == EventKind::CloudEvent;
         if is_cloud_event && rule.hook.as_ref().is_none_or(String::is_empty) {
-            errors.required(&at.key("hook"), "the SourceHook that receives the event");
+            errors.required(&rule_path.key("hook"), "the SourceHook that receives the event");
         }
-        for (field, _) in
-            [("hook", &rule.hook), ("type", &rule.kind)].iter().filter(|(_, value)| !is_cloud_event && value.is_some())
-        {
-            errors.push(&at.key(field), "is only valid for the CloudEvent event");
+        for (field, value) in [("hook", &rule.hook), ("type", &rule.kind)] {
+            if !is_cloud_event && value.is_some() {
+                errors.push(&rule_path.key(field), "is only valid for the CloudEvent event");
+            }
         }
         if rule.phase.is_some_and(|phase| !phase.is_final()) {
-            errors.push(&at.key("phase"), "must be Complete, Failed or Cancelled");
+            errors.push(&rule_path.key("phase"), "must be Complete, Failed or Cancelled");
         }
     }
 }

@@ -194,10 +194,10 @@ fn dataset(server: Server, object: &Value) -> Finding {
     if server == Server::Cluster {
         return from_stored_ready(object, status["phase"] == "Failed");
     }
-    let scan = condition(object, scanned::CONDITION);
+    let scan_condition = condition(object, scanned::CONDITION);
     let has_version = status["root"].is_string();
-    let reason = text(&scan["reason"]);
-    let message = text(&scan["message"]);
+    let reason = text(&scan_condition["reason"]);
+    let message = text(&scan_condition["message"]);
     // The stored `observedGeneration` is that of the last scan that succeeded.
     let is_current = has_version && number(&status["observedGeneration"]) == generation;
     let has_copy = || items(&status["homes"]).any(|copy| copy["state"] == "Ready" && copy["root"] == status["root"]);
@@ -214,14 +214,15 @@ fn dataset(server: Server, object: &Value) -> Finding {
             Readiness::new(Health::Reconciling, "EngineNotReady", message)
         }
         _ if is_current => Readiness::new(Health::Ready, "Bound", "its files are known"),
-        _ if scan["status"] == "False" => Readiness::new(Health::Reconciling, reason, message),
+        _ if scan_condition["status"] == "False" => Readiness::new(Health::Reconciling, reason, message),
         _ => Readiness::new(Health::Reconciling, "Waiting", "its sources are being listed"),
     };
-    let observed = if is_current { &status["observedGeneration"] } else { &scan["observedGeneration"] };
+    let observed_generation =
+        if is_current { &status["observedGeneration"] } else { &scan_condition["observedGeneration"] };
     // If `root` belongs to an earlier generation, omit `observedGeneration`. The new generation would make clients take
     // `root` for the new spec's version, and the old one would make Kubernetes' kstatus library hide the reason.
     let hides_observed = has_version && !is_current;
-    Finding { hides_observed, ..Finding::new(readiness, observed, &scan["lastTransitionTime"]) }
+    Finding { hides_observed, ..Finding::new(readiness, observed_generation, &scan_condition["lastTransitionTime"]) }
 }
 
 /// The rule for runtimes. In a cluster, the first of Fluid's conditions that is not true decides.
@@ -248,7 +249,7 @@ fn operation(_: Server, object: &Value) -> Finding {
     // The other fields of a recurring operation describe its latest run. That run may have been cancelled without
     // cancelling the schedule.
     let recurs = status["runs"].is_object() && object["spec"]["cancel"] != true;
-    let follow = &status["follow"];
+    let follow_status = &status["follow"];
     let problem = &status["problem"];
     let with_problem = |health| Readiness::new(health, text(&problem["reason"]), text(&problem["message"]));
     let readiness = match phase {
@@ -260,33 +261,37 @@ fn operation(_: Server, object: &Value) -> Finding {
         "Paused" => Readiness::new(Health::Reconciling, phase, message),
         // The operation is not stalled, because it continues by itself when the store or the agent is back.
         _ if problem.is_object() => with_problem(Health::Reconciling),
-        _ if follow["syncedTime"].is_string() && number(&follow["failures"]) == 0 => {
+        _ if follow_status["syncedTime"].is_string() && number(&follow_status["failures"]) == 0 => {
             Readiness::new(Health::Ready, Reason::Following.as_str(), "the copy follows its source")
         }
         _ => Readiness::new(Health::Reconciling, reason, message),
     };
     // A final result holds for all later generations of the spec, unless a flow is asked for another attempt.
     let is_over = is_final && !recurs && number(&object["spec"]["attempt"]) <= number(&status["attempt"]);
-    let observed = if is_over { &object["metadata"]["generation"] } else { &status["observedGeneration"] };
-    let since = if is_over {
+    let observed_generation = if is_over { &object["metadata"]["generation"] } else { &status["observedGeneration"] };
+    let transition_time = if is_over {
         &status["finishedTime"]
     } else if recurs {
         &Value::Null
     } else {
         &problem["since"]
     };
-    Finding { outcome: is_over.then(|| phase.to_owned()), ..Finding::new(readiness, observed, since) }
+    Finding {
+        outcome: is_over.then(|| phase.to_owned()),
+        ..Finding::new(readiness, observed_generation, transition_time)
+    }
 }
 
 /// The rule for a Cluster, which is ready while its agent is connected and stalled while it is unreachable.
 fn cluster(_: Server, object: &Value) -> Finding {
     let status = &object["status"];
     let state = text_or(&status["state"], "Pending");
+    let awaits_approval = status["applicant"].is_object() && object["spec"]["approval"] != "Approved";
     let (health, message) = match state {
         "Ready" => (Health::Ready, "its agent is connected"),
         "Suspect" => (Health::Reconciling, "its agent has missed heartbeats"),
         "Unreachable" => (Health::Stalled, "its agent is silent: check that it runs and reaches the hubs"),
-        _ if status["applicant"].is_object() && object["spec"]["approval"] != "Approved" => {
+        _ if awaits_approval => {
             (Health::Reconciling, "its agent has asked to join, and waits for `fluvial cluster approve`")
         }
         _ => (Health::Reconciling, "waiting for its agent to connect"),
@@ -294,14 +299,16 @@ fn cluster(_: Server, object: &Value) -> Finding {
     Finding::new(Readiness::new(health, state, message), &status["observedGeneration"], &status["stateSince"])
 }
 
-/// Derives readiness from a status's phase. `ready` and `stalled` list the phases with those meanings, and any other
-/// phase counts as reconciling.
-fn by_phase(status: &Value, ready: &[&str], stalled: &[&str]) -> Readiness {
+/// Derives readiness from a status's phase. `ready_phases` and `stalled_phases` list the phases with those meanings,
+/// and any other phase counts as reconciling.
+fn by_phase(status: &Value, ready_phases: &[&str], stalled_phases: &[&str]) -> Readiness {
     let phase = text_or(&status["phase"], "Pending");
-    let health = match phase {
-        _ if ready.contains(&phase) => Health::Ready,
-        _ if stalled.contains(&phase) => Health::Stalled,
-        _ => Health::Reconciling,
+    let health = if ready_phases.contains(&phase) {
+        Health::Ready
+    } else if stalled_phases.contains(&phase) {
+        Health::Stalled
+    } else {
+        Health::Reconciling
     };
     Readiness::new(health, phase, text_or(&status["message"], phase))
 }

@@ -104,20 +104,21 @@ impl Cutover {
 /// source's path. Patterns follow `.gitignore`, where `!` makes an exception.
 fn merged_filter(mounts: &[Mount]) -> SourceFilter {
     // Start from the filter of the source at `/`, if there is one.
-    let (top, below): (Vec<&Mount>, Vec<&Mount>) = mounts.iter().partition(|mount| mount.tree_path().is_empty());
-    let mut filter = top.first().map(|top| top.filter()).unwrap_or_default();
-    let top_has_excludes = !filter.exclude.is_empty();
+    let (root_mounts, nested_mounts): (Vec<&Mount>, Vec<&Mount>) =
+        mounts.iter().partition(|mount| mount.tree_path().is_empty());
+    let mut filter = root_mounts.first().map(|mount| mount.filter()).unwrap_or_default();
+    let root_has_excludes = !filter.exclude.is_empty();
     let any_has_includes = mounts.iter().any(|mount| !mount.include.is_empty());
     // Once any source has `include` patterns, a source without them needs a pattern that includes all its files.
-    if any_has_includes && !top.is_empty() && filter.include.is_empty() {
+    if any_has_includes && !root_mounts.is_empty() && filter.include.is_empty() {
         filter.include.push("/*".to_owned());
     }
 
     // Add the patterns of each other source, moved below its directory.
-    for mount in below {
+    for mount in nested_mounts {
         let path = mount.tree_path();
         let directory = literal_pattern(mount.tree_path());
-        if top_has_excludes {
+        if root_has_excludes {
             // The exclusions of the source at `/` must not apply to the other sources mounted inside it, so add
             // exceptions for those.
             let ancestors = path.match_indices('/').map(|(end, _)| literal_pattern(&path[..end]));
@@ -126,7 +127,7 @@ fn merged_filter(mounts: &[Mount]) -> SourceFilter {
         }
         filter.exclude.extend(mount.exclude.iter().map(|pattern| moved_below(pattern, &directory)));
         if !mount.include.is_empty() {
-            if !top.is_empty() {
+            if !root_mounts.is_empty() {
                 // Cancel the inclusions of the source at `/` here, so that only this source's own apply.
                 filter.include.push(format!("!{directory}/"));
             }

@@ -6,15 +6,15 @@ use crate::kinds::source::{Mount, validate_uri};
 use crate::uri::is_reserved_scheme;
 
 /// Checks one mount of a Dataset: its mount point, path, cloud and region, and patterns.
-pub(super) fn validate_mount(mount: &Mount, at: &Path, errors: &mut FieldErrors) {
-    let point = at.key("mountPoint");
+pub(super) fn validate_mount(mount: &Mount, mount_field: &Path, errors: &mut FieldErrors) {
+    let mount_point_field = mount_field.key("mountPoint");
     match mount.mount_point.split_once("://") {
         // Schemes of Fluid and other engines are left to them to validate.
         Some((scheme, _)) if !is_reserved_scheme(scheme) && !scheme.is_empty() && mount.mount_point.len() >= 5 => {}
         // The addresses of network file systems have no scheme, and are also left to the engines to validate.
         None if is_host_and_path(&mount.mount_point) => {}
         None if is_server_address(&mount.mount_point) || is_export(&mount.mount_point) => {}
-        _ => validate_uri(&mount.mount_point, &point, errors),
+        _ => validate_uri(&mount.mount_point, &mount_point_field, errors),
     }
 
     // Check the path at which the mount appears in the dataset. File systems limit a name to 255 bytes.
@@ -23,11 +23,15 @@ pub(super) fn validate_mount(mount: &Mount, at: &Path, errors: &mut FieldErrors)
         !part.is_empty() && part != "." && part != ".." && part.len() <= 255 && !part.chars().any(char::is_control)
     };
     if !tree_path.is_empty() && !tree_path.split('/').all(is_valid_file_name) {
-        errors.invalid(&at.key("path"), tree_path, "must be a path without '..', empty parts or control characters");
+        errors.invalid(
+            &mount_field.key("path"),
+            tree_path,
+            "must be a path without '..', empty parts or control characters",
+        );
     }
-    site::validate(&mount.cloud, &mount.region, at, errors);
+    site::validate(&mount.cloud, &mount.region, mount_field, errors);
     if let Err(error) = mount.filter().compile() {
-        errors.push(&at.key(error.field), error.why);
+        errors.push(&mount_field.key(error.field), error.why);
     }
 }
 

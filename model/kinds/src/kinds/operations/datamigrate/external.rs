@@ -51,21 +51,23 @@ impl ExternalStorage {
     /// If the options already name an endpoint and the URI has no port, the URI stays as it is. It then means
     /// `minio://BUCKET/PREFIX`, as in a Dataset.
     pub fn normalized(&self) -> Self {
-        let mut normal = self.clone();
-        let names = self.options.keys().chain(self.encrypt_options.iter().map(|option| &option.name));
+        let mut storage = self.clone();
+        let option_names = self.options.keys().chain(self.encrypt_options.iter().map(|option| &option.name));
         // The option may have another engine's name for `endpoint`, so translate the names first.
-        let has_endpoint = dialect::translate("s3", names.map(|name| (name.clone(), ()))).contains_key("endpoint");
+        let has_endpoint =
+            dialect::translate("s3", option_names.map(|name| (name.clone(), ()))).contains_key("endpoint");
+        let is_host =
+            |text: &str| !text.is_empty() && text.chars().all(|c| c.is_ascii_alphanumeric() || ".-:[]".contains(c));
         if let Some((host, rest)) = self.uri.strip_prefix("minio://").and_then(|rest| rest.split_once('/'))
-            && !host.is_empty()
-            && host.chars().all(|c| c.is_ascii_alphanumeric() || ".-:[]".contains(c))
+            && is_host(host)
             && (host.contains(':') || !has_endpoint)
         {
-            normal.uri = format!("s3://{rest}");
+            storage.uri = format!("s3://{rest}");
             if !has_endpoint {
-                normal.options.insert("minio-url".to_owned(), host.to_owned());
+                storage.options.insert("minio-url".to_owned(), host.to_owned());
             }
         }
-        normal
+        storage
     }
 
     /// Checks the location's URI, options and site. A host directory is refused, because it needs a Storage.

@@ -39,9 +39,9 @@ impl DataMigrate {
 
     /// Validates `spec.to` when the source is a dataset. The target is a Storage, several Storages or an external
     /// location.
-    pub(super) fn check_target(&self, to: &Path, errors: &mut FieldErrors) {
+    pub(super) fn check_target(&self, target_path: &Path, errors: &mut FieldErrors) {
         if self.fans_out() {
-            return self.check_targets(&to.key("storages"), errors);
+            return self.check_targets(&target_path.key("storages"), errors);
         }
         let Some(external) = &self.spec.to.external_storage else {
             // Only an action that copies needs a target, but a target that is given must have a name.
@@ -50,20 +50,20 @@ impl DataMigrate {
                 None => self.spec.action().copies_dataset(),
             };
             if lacks_name {
-                errors.required(&to.key("storage").key("name"), "the Storage to migrate to");
+                errors.required(&target_path.key("storage").key("name"), "the Storage to migrate to");
             }
             return;
         };
-        let at = to.key("externalStorage");
+        let external_path = target_path.key("externalStorage");
         if self.target().is_some() {
-            errors.push(&at, "must not be set when there is also a Storage");
+            errors.push(&external_path, "must not be set when there is also a Storage");
         }
-        external.check(&at, errors);
+        external.check(&external_path, errors);
         if external.is_claim() {
-            return self.check_claim(external, &at, errors);
+            return self.check_claim(external, &external_path, errors);
         }
         if Uri::parse(&external.uri).is_ok_and(|uri| uri.is_read_only()) {
-            errors.invalid(&at.key("uri"), &external.uri, "cannot be written to");
+            errors.invalid(&external_path.key("uri"), &external.uri, "cannot be written to");
         }
         if self.spec.mode != MigrateMode::Copy {
             errors.push(&Path::root("spec").key("mode"), "must be copy: a dataset can only be moved into a Storage");
@@ -97,29 +97,29 @@ impl DataMigrate {
     }
 
     /// Validates an import from an external location into a dataset.
-    pub(super) fn check_import(&self, external: &ExternalStorage, spec: &Path, errors: &mut FieldErrors) {
-        external.check(&spec.key("from").key("externalStorage"), errors);
+    pub(super) fn check_import(&self, external: &ExternalStorage, spec_field: &Path, errors: &mut FieldErrors) {
+        external.check(&spec_field.key("from").key("externalStorage"), errors);
         if external.is_claim() && !external.cluster.is_empty() {
-            errors.push(&spec.key("from").key("externalStorage").key("cluster"), ONLY_FOR_CLAIMS);
+            errors.push(&spec_field.key("from").key("externalStorage").key("cluster"), ONLY_FOR_CLAIMS);
         }
-        let to = spec.key("to");
+        let target_field = spec_field.key("to");
         if self.targets().next().is_some() || self.spec.to.external_storage.is_some() {
-            errors.push(&to, "must be a dataset: data from an external location belongs to no dataset");
+            errors.push(&target_field, "must be a dataset: data from an external location belongs to no dataset");
         }
         match &self.spec.to.dataset {
             Some(dataset) if !dataset.name.is_empty() => {
-                self.check_namespace(dataset, &to, errors);
+                self.check_namespace(dataset, &target_field, errors);
                 let path = dataset.path.trim_matches('/');
                 if !path.is_empty()
                     && let Err(problem) = RelativePath::parse(path)
                 {
-                    errors.invalid(&to.key("dataset").key("path"), &dataset.path, problem);
+                    errors.invalid(&target_field.key("dataset").key("path"), &dataset.path, problem);
                 }
             }
-            _ => errors.required(&to.key("dataset").key("name"), "the dataset to copy into"),
+            _ => errors.required(&target_field.key("dataset").key("name"), "the dataset to copy into"),
         }
         if self.spec.mode != MigrateMode::Copy {
-            errors.push(&spec.key("mode"), "must be copy: data at an external location is never removed");
+            errors.push(&spec_field.key("mode"), "must be copy: data at an external location is never removed");
         }
     }
 
@@ -144,7 +144,7 @@ impl DataMigrate {
     }
 
     /// Rejects each of the [`CopyOptions`] that is set in a mode which does not support it, or that an update changes.
-    pub(super) fn check_copy_options(&self, old: Option<&Self>, at: &Path, errors: &mut FieldErrors) {
+    pub(super) fn check_copy_options(&self, old: Option<&Self>, spec_path: &Path, errors: &mut FieldErrors) {
         let spec = &self.spec;
         // The pattern has no `..` on purpose: a new option then fails to compile until it is added to both lists below.
         let CopyOptions { server_side, keep_locks, keep_owners, restore_archived } = spec.copy;
@@ -157,7 +157,7 @@ impl DataMigrate {
             ("restoreArchived", restore_archived.is_some() && !spec.action().copies_dataset(), COPIES_NOTHING),
         ] {
             if is_misplaced {
-                errors.push(&at.key(field), why);
+                errors.push(&spec_path.key(field), why);
             }
         }
 
@@ -169,39 +169,38 @@ impl DataMigrate {
             ("keepOwners", keep_owners != old.spec.copy.keep_owners),
         ] {
             if has_changed {
-                errors.immutable(&at.key(field));
+                errors.immutable(&spec_path.key(field));
             }
         }
     }
 
     /// Validates the options that exclude or need each other.
-    pub(super) fn check_combinations(&self, at: &Path, errors: &mut FieldErrors) {
+    pub(super) fn check_combinations(&self, spec_path: &Path, errors: &mut FieldErrors) {
         let spec = &self.spec;
         // Check the options for writing a mirror.
         if spec.delete_foreign && spec.keep_foreign {
-            errors.push(&at.key("deleteForeign"), "contradicts keepForeign");
+            errors.push(&spec_path.key("deleteForeign"), "contradicts keepForeign");
         }
         let reads_copies = spec.allow_stale || spec.undo || spec.source_lost || !spec.version.is_empty();
-        if spec.copy.keep_locks
-            && (reads_copies || spec.follow.is_some() || !spec.through.is_empty() || self.fans_out())
-        {
+        let is_relayed = !spec.through.is_empty();
+        if spec.copy.keep_locks && (reads_copies || spec.follow.is_some() || is_relayed || self.fans_out()) {
             let why =
                 "must not be set with follow, through, allowStale, undo, sourceLost, a version or several targets";
-            errors.push(&at.key("keepLocks"), why);
+            errors.push(&spec_path.key("keepLocks"), why);
         }
 
         // Check the options of cutovers, and those that choose what is read.
         if spec.abandon_changes && !spec.undo {
-            errors.push(&at.key("abandonChanges"), "must not be set without undo");
+            errors.push(&spec_path.key("abandonChanges"), "must not be set without undo");
         }
         if spec.relocate_tables && spec.undo {
-            errors.push(&at.key("relocateTables"), "must not be set with undo");
+            errors.push(&spec_path.key("relocateTables"), "must not be set with undo");
         }
         if spec.source_lost && (spec.undo || spec.read_source || self.repetition().is_some()) {
-            errors.push(&at.key("sourceLost"), "must not be set with undo, readSource or a schedule");
+            errors.push(&spec_path.key("sourceLost"), "must not be set with undo, readSource or a schedule");
         }
         if spec.allow_stale && spec.follow.is_some() {
-            errors.push(&at.key("allowStale"), "must not be set with follow: a follower waits for its source");
+            errors.push(&spec_path.key("allowStale"), "must not be set with follow: a follower waits for its source");
         }
         if spec.read_source
             && !matches!(
@@ -209,19 +208,19 @@ impl DataMigrate {
                 MigrateAction::VerifyOldSource(_) | MigrateAction::Cutover(_) | MigrateAction::ReplaceLostSource(_)
             )
         {
-            errors.push(&at.key("readSource"), "needs oldSource, or mode cutover without undo");
+            errors.push(&spec_path.key("readSource"), "needs oldSource, or mode cutover without undo");
         }
         if spec.old_source && (spec.repair || self.target().is_some()) {
-            errors.push(&at.key("oldSource"), "checks no copy, so it must not be set with repair or a Storage");
+            errors.push(&spec_path.key("oldSource"), "checks no copy, so it must not be set with repair or a Storage");
         }
 
         // Only an operation that copies a dataset once, or replaces its lost source, can name a version.
-        validate_reference(&spec.version, &at.key("version"), errors);
+        validate_reference(&spec.version, &spec_path.key("version"), errors);
         let copies_once = spec.mode.makes_new_copy() || (spec.mode == MigrateMode::Sync && spec.follow.is_none());
         let may_name_version = (copies_once || spec.source_lost) && spec.from.dataset.is_some();
         if !spec.version.is_empty() && !may_name_version {
             errors.invalid(
-                &at.key("version"),
+                &spec_path.key("version"),
                 &spec.version,
                 "only a migration or a single sync of a dataset can name a version, or a cutover with sourceLost (--source-lost)",
             );
@@ -230,23 +229,25 @@ impl DataMigrate {
         // Check the Storages that the two ends name.
         self.check_storage_paths(errors);
         if !spec.from.storages.is_empty() {
-            errors.push(&at.key("from").key("storages"), "must not be set: the cheapest copy is read");
+            errors.push(&spec_path.key("from").key("storages"), "must not be set: the cheapest copy is read");
         }
 
         // Check the options that depend on when and how often the operation runs.
         if spec.follow.is_some() && self.repetition().is_some() {
-            errors.push(&at.key("follow"), "never ends, so it cannot have a schedule");
+            errors.push(&spec_path.key("follow"), "never ends, so it cannot have a schedule");
         }
         if spec.follow.is_some_and(|follow| follow.interval_seconds == Some(0)) {
-            errors.push(&at.key("follow").key("intervalSeconds"), "must be at least 1");
+            errors.push(&spec_path.key("follow").key("intervalSeconds"), "must be at least 1");
         }
-        if spec.take_over
-            && (!matches!(spec.mode, MigrateMode::Sync | MigrateMode::Verify) || self.repetition().is_some())
-        {
-            errors.push(&at.key("takeOver"), "needs mode sync or verify, and no schedule: it is consent for one time");
+        let is_sync_or_verify = matches!(spec.mode, MigrateMode::Sync | MigrateMode::Verify);
+        if spec.take_over && (!is_sync_or_verify || self.repetition().is_some()) {
+            errors.push(
+                &spec_path.key("takeOver"),
+                "needs mode sync or verify, and no schedule: it is consent for one time",
+            );
         }
         if spec.common.dry_run && spec.mode == MigrateMode::Verify {
-            errors.push(&at.key("dryRun"), "must not be set for a verification");
+            errors.push(&spec_path.key("dryRun"), "must not be set for a verification");
         }
     }
 
