@@ -107,21 +107,22 @@ enum Relation {
 
 /// Decides whether to adopt one copy. Also returns the dataset to store, if it has changed. The caller must give a new
 /// dataset its uid and creation time.
-pub fn adopt(inputs: &Inputs<'_>, found: &FoundCopy) -> (Adoption, Option<Dataset>) {
-    let uri = uri_of(inputs.storage, found).map(|uri| uri.to_string());
-    let mut homes = inputs.existing.iter().flat_map(|dataset| &dataset.status).flat_map(|status| &status.homes);
+pub fn adopt(inputs: &Inputs<'_>, found_copy: &FoundCopy) -> (Adoption, Option<Dataset>) {
+    let uri = uri_of(inputs.storage, found_copy).map(|uri| uri.to_string());
+    let mut recorded_copies =
+        inputs.existing.iter().flat_map(|dataset| &dataset.status).flat_map(|status| &status.homes);
     // A copy that the hub already records is left alone, unless the Storage knows more: the record has no version yet
     // while the description is readable, or the copy has changed since the hub's snapshot.
-    if let Some(copy) = homes.find(|copy| copy.is_in(inputs.storage) && Some(&copy.uri) == uri.as_ref())
-        && (!copy.root.is_empty() || found.contents.is_err())
-        && !is_ahead(inputs, copy, found)
+    if let Some(copy) = recorded_copies.find(|copy| copy.is_in(inputs.storage) && Some(&copy.uri) == uri.as_ref())
+        && (!copy.root.is_empty() || found_copy.contents.is_err())
+        && !is_ahead(inputs, copy, found_copy)
     {
         let notes = Vec::from_iter(copy.claim.conflict.clone());
-        return (Adoption { outcome: Outcome::Known, notes, ..Adoption::skipped(found, String::new()) }, None);
+        return (Adoption { outcome: Outcome::Known, notes, ..Adoption::skipped(found_copy, String::new()) }, None);
     }
-    match adopt_unknown(inputs, found) {
+    match adopt_unknown(inputs, found_copy) {
         Ok((adoption, dataset)) => (adoption, Some(dataset)),
-        Err(why) => (Adoption::skipped(found, why), None),
+        Err(why) => (Adoption::skipped(found_copy, why), None),
     }
 }
 
@@ -141,39 +142,44 @@ fn is_ahead(inputs: &Inputs<'_>, dataset_copy: &DatasetCopy, found: &FoundCopy) 
 ///
 /// The conflict over the copy's claim stays, so nothing is written to the copy until a user adopts it. Returns `None`
 /// if there is nothing to import, the import fails, or the copy shows a cutover that the hub does not know.
-pub fn catch_up(inputs: &Inputs<'_>, found: &FoundCopy) -> Option<Dataset> {
-    let uri = uri_of(inputs.storage, found)?.to_string();
-    let existing = inputs.existing?;
-    let old = existing.status.as_ref()?.homes.iter().find(|copy| copy.is_in(inputs.storage) && copy.uri == uri)?;
-    let cutover_time = found.contents.as_ref().ok()?.description.cutover.as_ref().map(|cutover| cutover.time);
+pub fn catch_up(inputs: &Inputs<'_>, found_copy: &FoundCopy) -> Option<Dataset> {
+    let uri = uri_of(inputs.storage, found_copy)?.to_string();
+    let existing_dataset = inputs.existing?;
+    let recorded_copy =
+        existing_dataset.status.as_ref()?.homes.iter().find(|copy| copy.is_in(inputs.storage) && copy.uri == uri)?;
+    let cutover_time = found_copy.contents.as_ref().ok()?.description.cutover.as_ref().map(|cutover| cutover.time);
     let has_other_source =
-        found.claim.as_ref()?.is_source || cutover_time != existing.cutover().map(|cutover| cutover.time);
-    if old.claim.conflict.is_none() || old.claim.caught_up || has_other_source || !is_ahead(inputs, old, found) {
+        found_copy.claim.as_ref()?.is_source || cutover_time != existing_dataset.cutover().map(|cutover| cutover.time);
+    if recorded_copy.claim.conflict.is_none()
+        || recorded_copy.claim.caught_up
+        || has_other_source
+        || !is_ahead(inputs, recorded_copy, found_copy)
+    {
         return None;
     }
-    let (_, mut dataset) = adopt_unknown(inputs, found).ok()?;
+    let (_, mut dataset) = adopt_unknown(inputs, found_copy).ok()?;
     let conflict = format!(
         "{uri} has been written since this hub's snapshot; its versions and tags can be read, and it is written again after \
          `fluvial storage adopt {}`",
-        old.storage
+        recorded_copy.storage
     );
     let copy = dataset.status.as_mut()?.homes.last_mut()?;
-    copy.claim = ClaimStatus { conflict: Some(conflict), caught_up: true, ..old.claim.clone() };
+    copy.claim = ClaimStatus { conflict: Some(conflict), caught_up: true, ..recorded_copy.claim.clone() };
     Some(dataset)
 }
 
 /// Adopts a copy that the hub does not know, or knows only in an earlier state. An error says why it is skipped.
-fn adopt_unknown(inputs: &Inputs<'_>, found: &FoundCopy) -> Result<(Adoption, Dataset), String> {
+fn adopt_unknown(inputs: &Inputs<'_>, found_copy: &FoundCopy) -> Result<(Adoption, Dataset), String> {
     // Validate the description, and update it from the claim if that is newer.
-    let contents = found.contents.as_ref().map_err(Clone::clone)?;
+    let contents = found_copy.contents.as_ref().map_err(Clone::clone)?;
     let mut description =
         contents.description.clone().checked().map_err(|why| format!("its description is not valid: {why}"))?;
-    let uri = match uri_of(inputs.storage, found) {
-        Some(uri) if description.copy.path == found.path => uri,
+    let uri = match uri_of(inputs.storage, found_copy) {
+        Some(uri) if description.copy.path == found_copy.path => uri,
         _ => return Err("its description is that of another path".to_owned()),
     };
     let mut notes = Vec::from_iter(contents.warning.clone());
-    if let Some(claim) = found.claim.as_ref().filter(|claim| claim.counter > description.copy.counter) {
+    if let Some(claim) = found_copy.claim.as_ref().filter(|claim| claim.counter > description.copy.counter) {
         follow_claim(&mut description, claim, &uri, &mut notes);
     }
 
@@ -184,8 +190,9 @@ fn adopt_unknown(inputs: &Inputs<'_>, found: &FoundCopy) -> Result<(Adoption, Da
     status.homes.retain(|copy| copy.storage != inputs.storage.metadata.name || copy.is_in(inputs.storage));
     // If the hub has an outdated record of this same copy, that record is replaced. Only a copy that is new to the hub
     // is checked for overlaps.
-    let known_index = status.homes.iter().position(|copy| copy.uri == uri.to_string() && is_ahead(inputs, copy, found));
-    let relation = match known_index.map(|at| status.homes.remove(at)) {
+    let known_index =
+        status.homes.iter().position(|copy| copy.uri == uri.to_string() && is_ahead(inputs, copy, found_copy));
+    let relation = match known_index.map(|index| status.homes.remove(index)) {
         Some(_) => Relation::Newer(description.time),
         None => relation(&dataset, &status, &description)?,
     };
@@ -194,7 +201,7 @@ fn adopt_unknown(inputs: &Inputs<'_>, found: &FoundCopy) -> Result<(Adoption, Da
     }
 
     // Add the copy, its versions and its cutover to the status.
-    let mut copy = new_copy_record(inputs, &description, contents, found.claim.as_ref(), &uri, &mut notes);
+    let mut copy = new_copy_record(inputs, &description, contents, found_copy.claim.as_ref(), &uri, &mut notes);
     if relation == Relation::Replaces {
         reset(&dataset, &mut status, &description);
     }
@@ -210,8 +217,7 @@ fn adopt_unknown(inputs: &Inputs<'_>, found: &FoundCopy) -> Result<(Adoption, Da
     if is_later_than_scan {
         status.scanned_root = None;
     }
-    if relation == Relation::Replaces || is_later_than_scan || (relation != Relation::Original && !status.is_scanned())
-    {
+    if relation == Relation::Replaces || is_later_than_scan || (is_from_lost_hub && !status.is_scanned()) {
         history::choose_current(&mut status);
         status.observed_generation = dataset.metadata.generation;
         status.scan.request();
@@ -240,7 +246,7 @@ fn adopt_unknown(inputs: &Inputs<'_>, found: &FoundCopy) -> Result<(Adoption, Da
         tags,
         sources: dataset.sources().iter().map(|mount| mount.mount_point.clone()).collect(),
         notes,
-        ..Adoption::skipped(found, String::new())
+        ..Adoption::skipped(found_copy, String::new())
     };
     Ok((adoption, dataset))
 }
@@ -251,10 +257,10 @@ fn follow_claim(description: &mut Description, claim: &Claim, uri: &Uri, notes: 
     history::add_claimed_tags(description, claim, notes);
     // `claim.is_source` does not prove a cutover: it is also set if one of the sources in the spec lies inside the
     // copy.
-    let has_source = description
+    let contains_spec_source = description
         .sources
         .iter()
-        .any(|source| Uri::parse(&source.mount_point).is_ok_and(|mounted| uri.contains(&mounted)));
+        .any(|source| Uri::parse(&source.mount_point).is_ok_and(|source_uri| uri.contains(&source_uri)));
     if description.copy.is_source && !claim.is_source {
         description.cutover = None;
         description.copy.is_source = false;
@@ -262,7 +268,7 @@ fn follow_claim(description: &mut Description, claim: &Claim, uri: &Uri, notes: 
         notes.push(
             "it has stopped being the source since it was described, so the next sync compares its files".to_owned(),
         );
-    } else if claim.is_source && description.copy.mirror && !description.copy.is_source && !has_source {
+    } else if claim.is_source && description.copy.mirror && !description.copy.is_source && !contains_spec_source {
         // If the copy were treated as an ordinary mirror, the next sync would overwrite what users have written to it.
         let source = Mount { mount_point: uri.to_string(), path: "/".to_owned(), ..Mount::default() };
         description.cutover = Some(Cutover {
@@ -328,8 +334,11 @@ fn check_place(
     description: &Description,
     uri: &Uri,
 ) -> Result<(), String> {
-    if let Some(same) = status.homes.iter().find(|copy| kept::area_name(copy) == description.copy.area) {
-        return Err(format!("the dataset has this copy already, as {} in Storage {}", same.uri, same.storage));
+    if let Some(same_copy) = status.homes.iter().find(|copy| kept::area_name(copy) == description.copy.area) {
+        return Err(format!(
+            "the dataset has this copy already, as {} in Storage {}",
+            same_copy.uri, same_copy.storage
+        ));
     }
     let dataset = (description.namespace.as_str(), description.name.as_str());
     let target = Target {
@@ -338,11 +347,11 @@ fn check_place(
         dataset,
         advice: "it is not adopted while that is so",
     };
-    let others = inputs
+    let other_occupants = inputs
         .occupants
         .iter()
         .filter(|occupant| occupant.role != Role::Source || !occupant.is_of(dataset.0, dataset.1));
-    overlaps::preconditions(target, others, inputs.clusters).map(drop)
+    overlaps::preconditions(target, other_occupants, inputs.clusters).map(drop)
 }
 
 /// The hub's record of an adopted copy. It is based on the description, but trusts the copy less if the claim or the
@@ -355,63 +364,69 @@ fn new_copy_record(
     uri: &Uri,
     notes: &mut Vec<String>,
 ) -> DatasetCopy {
-    let copy = &description.copy;
+    let described_copy = &description.copy;
     let now = inputs.now;
-    let mut dataset_copy = DatasetCopy {
-        root: copy.root.clone(),
-        bytes: copy.bytes,
-        files: copy.files,
-        state: copy.state,
-        verified_time: copy.verified_time.min(now),
+    let mut record = DatasetCopy {
+        root: described_copy.root.clone(),
+        bytes: described_copy.bytes,
+        files: described_copy.files,
+        state: described_copy.state,
+        verified_time: described_copy.verified_time.min(now),
         seen_time: Some(now),
-        rule: copy.rule.clone(),
-        kept: copy.kept.clone(),
+        rule: described_copy.rule.clone(),
+        kept: described_copy.kept.clone(),
         kept_bytes: contents.inventory.bytes,
-        ..DatasetCopy::new(inputs.storage, uri, &copy.operation, copy.mirror, now)
+        ..DatasetCopy::new(inputs.storage, uri, &described_copy.operation, described_copy.mirror, now)
     };
-    dataset_copy.keeping.area.clone_from(&copy.area);
-    dataset_copy.keeping.excluded_as_source.clone_from(&copy.excluded_as_source);
+    record.keeping.area.clone_from(&described_copy.area);
+    record.keeping.excluded_as_source.clone_from(&described_copy.excluded_as_source);
 
     // A kept version is damaged if the description says so, or if the agent has found one of its files missing.
-    let lacking = contents.inventory.versions.iter().filter_map(|(root, path)| Some((root.clone(), path.clone()?)));
-    dataset_copy.keeping.damaged =
-        copy.damaged.clone().into_iter().chain(lacking).filter(|(root, _)| copy.kept.contains(root)).collect();
-    for version in description.versions.iter().filter(|version| copy.kept.contains(&version.root)) {
-        let path = dataset_copy.keeping.damaged.get(&version.root);
+    let missing_files =
+        contents.inventory.versions.iter().filter_map(|(root, path)| Some((root.clone(), path.clone()?)));
+    record.keeping.damaged = described_copy
+        .damaged
+        .clone()
+        .into_iter()
+        .chain(missing_files)
+        .filter(|(root, _)| described_copy.kept.contains(root))
+        .collect();
+    for version in description.versions.iter().filter(|version| described_copy.kept.contains(&version.root)) {
+        let path = record.keeping.damaged.get(&version.root);
         notes.extend(path.map(|path| format!("it lacks files of {}, such as {path:?}", kept::label(version))));
     }
-    if claim.is_some_and(|claim| claim.changed_at > copy.counter) {
+    if claim.is_some_and(|claim| claim.changed_at > described_copy.counter) {
         // A pass has changed the copy since the description was written. If the described version is tagged or a
         // restore point, that pass has set aside the files that it replaced, so the copy still keeps the version.
         let is_kept = |version: &Version| {
-            version.root == copy.root && (!version.tags.is_empty() || version.restore_point.is_some())
+            version.root == described_copy.root && (!version.tags.is_empty() || version.restore_point.is_some())
         };
-        if contents.description.versions.iter().any(is_kept) && dataset_copy.state == CopyState::Ready {
-            kept::add(&mut dataset_copy.kept, &copy.root);
+        if contents.description.versions.iter().any(is_kept) && record.state == CopyState::Ready {
+            kept::add(&mut record.kept, &described_copy.root);
         }
-        copy_state::may_have_changed(&mut dataset_copy);
+        copy_state::may_have_changed(&mut record);
         notes.push("a pass has changed it since it was described; the next sync completes it".to_owned());
     } else if let Some(path) = &contents.differing {
         // Programs write to a copy that is the source, so a difference there is not damage.
-        if copy.is_source {
-            copy_state::may_have_changed(&mut dataset_copy);
-        } else if dataset_copy.state == CopyState::Ready {
-            copy_state::distrusted(&mut dataset_copy);
+        if described_copy.is_source {
+            copy_state::may_have_changed(&mut record);
+        } else if record.state == CopyState::Ready {
+            copy_state::distrusted(&mut record);
             notes.push(format!("{path:?} is missing or has another size; `fluvial verify --repair` repairs the copy"));
         }
     }
-    dataset_copy.keeping.written_for.clone_from(&dataset_copy.kept);
-    if dataset_copy.kept_bytes > 0 && dataset_copy.kept.is_empty() {
+    record.keeping.written_for.clone_from(&record.kept);
+    if record.kept_bytes > 0 && record.kept.is_empty() {
         // The copy has set-aside files that no version needs any more. Adding a root to `written_for` makes the next
         // maintenance task remove them.
-        dataset_copy.keeping.written_for.push(dataset_copy.root.clone());
+        record.keeping.written_for.push(record.root.clone());
     }
 
     // Remember which description was adopted, and make this fleet the copy's owner.
-    let adopted = DescriptionStatus { adopted_from: Some(description.time), ..DescriptionStatus::default() };
-    dataset_copy.claim.description = Some(Box::new(adopted));
-    claims::take_over(&mut dataset_copy, now);
-    dataset_copy
+    let description_status = DescriptionStatus { adopted_from: Some(description.time), ..DescriptionStatus::default() };
+    record.claim.description = Some(Box::new(description_status));
+    claims::take_over(&mut record, now);
+    record
 }
 
 /// Clears the scanned history of a dataset that was created again, so that the description's history can take its
@@ -451,35 +466,37 @@ fn take_cutover(
     copy: &mut DatasetCopy,
     notes: &mut Vec<String>,
 ) {
-    let is_same = |current: &Cutover| description.cutover.as_ref().is_some_and(|cutover| cutover.time == current.time);
+    let is_described_cutover =
+        |hub_cutover: &Cutover| description.cutover.as_ref().is_some_and(|cutover| cutover.time == hub_cutover.time);
     // The description replaces the hub's cutover only if it is the newer knowledge. A cutover that was made after the
     // last adopted description stays.
-    let overrides = match relation {
+    let replaces_hub_cutover = match relation {
         Relation::Replaces => true,
         Relation::Newer(_) if !description.has_sources_of(&dataset.spec) => {
             notes
                 .push("it was described with other sources than the dataset has; those of the dataset stay".to_owned());
             false
         }
-        Relation::Newer(adopted) => {
-            status.cutover.as_deref().is_none_or(|current| current.time <= adopted && !is_same(current))
-        }
+        Relation::Newer(adopted_time) => status
+            .cutover
+            .as_deref()
+            .is_none_or(|hub_cutover| hub_cutover.time <= adopted_time && !is_described_cutover(hub_cutover)),
         Relation::Older | Relation::Original => false,
     };
-    if overrides {
-        if let Some(ended) = status.cutover.clone() {
+    if replaces_hub_cutover {
+        if let Some(ended_cutover) = status.cutover.clone() {
             status
                 .homes
                 .iter_mut()
-                .filter(|other| cutover::is_mirror(&ended, other))
+                .filter(|other| cutover::is_mirror(&ended_cutover, other))
                 .for_each(copy_state::may_have_changed);
             cutover::end(status);
             status.scan.request();
         }
-        if let Some(described) = description.cutover.clone() {
+        if let Some(described_cutover) = description.cutover.clone() {
             let previous_cluster = std::mem::replace(&mut status.source_cluster, description.cutover_cluster.clone());
             status.cutover =
-                Some(Box::new(Cutover { replaces: dataset.spec.locations(), previous_cluster, ..described }));
+                Some(Box::new(Cutover { replaces: dataset.spec.locations(), previous_cluster, ..described_cutover }));
             status.scan.request();
         }
     }
@@ -488,23 +505,23 @@ fn take_cutover(
     if !description.copy.is_source {
         return;
     }
-    let Some(described) = &description.cutover else { return };
-    let homes = &status.homes;
-    let points_to_this_copy = |current: &&mut Box<Cutover>| {
-        (is_same(current) || current.source.mount_point == copy.uri)
-            && !homes.iter().any(|other| cutover::is_mirror(current, other))
+    let Some(described_cutover) = &description.cutover else { return };
+    let copies = &status.homes;
+    let points_to_this_copy = |hub_cutover: &&mut Box<Cutover>| {
+        (is_described_cutover(hub_cutover) || hub_cutover.source.mount_point == copy.uri)
+            && !copies.iter().any(|other| cutover::is_mirror(hub_cutover, other))
     };
-    if let Some(current) = status.cutover.as_mut().filter(points_to_this_copy) {
+    if let Some(hub_cutover) = status.cutover.as_mut().filter(points_to_this_copy) {
         let storage = inputs.storage;
-        current.storage.clone_from(&storage.metadata.name);
-        current.source.mount_point.clone_from(&copy.uri);
-        current.source.options.clone_from(&storage.spec.options);
-        current.source.encrypt_options.clone_from(&storage.spec.encrypt_options);
+        hub_cutover.storage.clone_from(&storage.metadata.name);
+        hub_cutover.source.mount_point.clone_from(&copy.uri);
+        hub_cutover.source.options.clone_from(&storage.spec.options);
+        hub_cutover.source.encrypt_options.clone_from(&storage.spec.encrypt_options);
         status.source_cluster = Some(storage.spec.cluster.clone());
         status.scan.request();
     } else {
         copy_state::may_have_changed(copy);
-        copy.keeping.excluded_as_source = Some(described.excluded_paths().collect());
+        copy.keeping.excluded_as_source = Some(described_cutover.excluded_paths().collect());
         notes.push("it was the dataset's source, and is a copy now, which the next sync overwrites".to_owned());
     }
 }

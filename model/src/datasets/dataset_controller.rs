@@ -134,11 +134,15 @@ pub fn record_migration_end(status: &mut DatasetStatus, migration: &str, generat
 /// function, so that no reader sees the version with an outdated phase or size.
 pub(crate) fn derive_phase_and_sizes(status: &mut DatasetStatus, generation: i64) {
     let is_engine_down = status.engines.first().is_some_and(|engine| engine.ready_workers == 0);
-    status.phase = match status.root {
-        _ if status.operation_ref.contains_key(MIGRATIONS) => DatasetPhase::DataMigrating,
-        Some(_) if !is_engine_down && status.observed_generation == generation => DatasetPhase::Bound,
-        _ if rescan::failure(status).is_some() => DatasetPhase::Failed,
-        _ => DatasetPhase::NotBound,
+    let has_current_version = status.root.is_some() && status.observed_generation == generation;
+    status.phase = if status.operation_ref.contains_key(MIGRATIONS) {
+        DatasetPhase::DataMigrating
+    } else if has_current_version && !is_engine_down {
+        DatasetPhase::Bound
+    } else if rescan::failure(status).is_some() {
+        DatasetPhase::Failed
+    } else {
+        DatasetPhase::NotBound
     };
     derive_size_texts(status);
 }

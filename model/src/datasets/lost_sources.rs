@@ -38,18 +38,18 @@ impl<'a> Search<'a> {
     }
 
     /// If a dataset has a source in the lost cluster or cloud, returns the dataset with the best copy to replace that
-    /// source, if any. `to` restricts the replacement to one Storage.
+    /// source, if any. `only_storage` restricts the replacement to one Storage.
     ///
     /// A folder, or an unreadable source whose cluster is unknown, counts as being in the cluster that last listed it.
-    pub fn plan(&self, dataset: &Dataset, to: Option<&str>) -> Option<LostSource> {
+    pub fn plan(&self, dataset: &Dataset, only_storage: Option<&str>) -> Option<LostSource> {
         let status = dataset.status.as_ref()?;
         let sources = mount_endpoints(dataset);
         let mut source_sites: Vec<Site> = status.source_sites.values().cloned().collect();
-        let shared = self
+        let source_servers = self
             .servers
             .iter()
             .filter(|(server, _)| sources.iter().any(|source| sites::is_same_server(source, server)));
-        source_sites.extend(shared.map(|(_, site)| site.clone()));
+        source_sites.extend(source_servers.map(|(_, site)| site.clone()));
         let is_folder = sources.iter().any(|source| source.uri.is_local());
         if is_folder || (status.source_problem().is_some() && source_sites.iter().all(|site| site.cluster.is_empty())) {
             source_sites.extend(status.source_cluster.as_deref().map(Site::of_cluster));
@@ -61,12 +61,13 @@ impl<'a> Search<'a> {
         if !source_sites.iter().any(is_in_lost_place) {
             return None;
         }
-        let best = dataset.successors().into_iter().find(|(copy, _)| to.is_none_or(|to| to == copy.storage));
+        let best_successor =
+            dataset.successors().into_iter().find(|(copy, _)| only_storage.is_none_or(|name| name == copy.storage));
         Some(LostSource {
             namespace: dataset.metadata.namespace.clone(),
             dataset: dataset.metadata.name.clone(),
             last_known: status.version,
-            successor: best.map(|(copy, version)| Successor {
+            successor: best_successor.map(|(copy, version)| Successor {
                 storage: copy.storage.clone(),
                 version: version.number,
                 time: version.time,

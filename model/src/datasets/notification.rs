@@ -62,16 +62,19 @@ pub fn subscription_url(message: &Value) -> Option<&str> {
 /// Parses an S3 or EventBridge event that has no Amazon SNS envelope around it.
 fn parse_event(message: &Value) -> Result<Vec<ChangedObject>, NotificationError> {
     if let Some(records) = message.get("Records").and_then(Value::as_array) {
-        let read = |(index, record): (usize, &Value)| {
-            let at = |field: &str| format!("Records[{index}].s3.{field}");
-            let bucket = text(record, "/s3/bucket/name", || at("bucket.name"))?;
-            let key = text(record, "/s3/object/key", || at("object.key"))?;
+        let parse_record = |(index, record): (usize, &Value)| {
+            let field_path = |field: &str| format!("Records[{index}].s3.{field}");
+            let bucket = text(record, "/s3/bucket/name", || field_path("bucket.name"))?;
+            let key = text(record, "/s3/object/key", || field_path("object.key"))?;
             // Ceph does not percent-encode keys.
-            let key =
-                if record["eventSource"] == "ceph:s3" { key.to_owned() } else { decoded(key, || at("object.key"))? };
+            let key = if record["eventSource"] == "ceph:s3" {
+                key.to_owned()
+            } else {
+                decoded(key, || field_path("object.key"))?
+            };
             Ok(ChangedObject { bucket: bucket.to_owned(), key })
         };
-        return records.iter().enumerate().map(read).collect();
+        return records.iter().enumerate().map(parse_record).collect();
     }
     if message.get("detail").is_some() {
         let bucket = text(message, "/detail/bucket/name", || "detail.bucket.name".to_owned())?;
@@ -90,22 +93,22 @@ fn text<'a>(value: &'a Value, pointer: &str, at: impl Fn() -> String) -> Result<
 }
 
 /// Decodes a form-encoded key from `Records`: `%41` for a byte, `+` for a space.
-fn decoded(key: &str, at: impl Fn() -> String) -> Result<String, NotificationError> {
-    let bad = || NotificationError::Encoding { at: at(), text: printable(key) };
+fn decoded(key: &str, field_path: impl Fn() -> String) -> Result<String, NotificationError> {
+    let encoding_error = || NotificationError::Encoding { at: field_path(), text: printable(key) };
     let mut bytes = Vec::with_capacity(key.len());
-    let mut rest = key.bytes();
-    while let Some(byte) = rest.next() {
+    let mut encoded_bytes = key.bytes();
+    while let Some(byte) = encoded_bytes.next() {
         bytes.push(match byte {
             b'+' => b' ',
             b'%' => {
-                let mut digit = || rest.next().and_then(|digit| char::from(digit).to_digit(16));
-                let (high, low) = digit().zip(digit()).ok_or_else(bad)?;
-                u8::try_from(high * 16 + low).map_err(|_| bad())?
+                let mut digit = || encoded_bytes.next().and_then(|digit| char::from(digit).to_digit(16));
+                let (high, low) = digit().zip(digit()).ok_or_else(encoding_error)?;
+                u8::try_from(high * 16 + low).map_err(|_| encoding_error())?
             }
             other => other,
         });
     }
-    String::from_utf8(bytes).map_err(|_| bad())
+    String::from_utf8(bytes).map_err(|_| encoding_error())
 }
 
 /// The paths that the changed objects have in the dataset.
@@ -120,19 +123,19 @@ pub fn changed_paths(dataset: &Dataset, changed: &[ChangedObject]) -> Vec<String
     paths
 }
 
-/// The paths in the dataset of those changed objects that lie in one S3 source. The source appears at the path `top` in
+/// The paths in the dataset of those changed objects that lie in one S3 source. The source appears at `mount_path` in
 /// the dataset.
-pub fn paths_in(source: &Uri, top: &str, changed: &[ChangedObject]) -> Vec<String> {
+pub fn paths_in(source: &Uri, mount_path: &str, changed_objects: &[ChangedObject]) -> Vec<String> {
     let prefix = source.path().trim_matches('/');
-    let path = |ChangedObject { key, .. }: &ChangedObject| {
+    let dataset_path = |ChangedObject { key, .. }: &ChangedObject| {
         let rest = key.strip_prefix(prefix)?;
-        let below = if prefix.is_empty() || rest.is_empty() { rest } else { rest.strip_prefix('/')? };
-        Some(if top.is_empty() { below.to_owned() } else { format!("{top}/{below}") })
+        let path_in_source = if prefix.is_empty() || rest.is_empty() { rest } else { rest.strip_prefix('/')? };
+        Some(if mount_path.is_empty() { path_in_source.to_owned() } else { format!("{mount_path}/{path_in_source}") })
     };
-    changed
+    changed_objects
         .iter()
         .filter(|change| source.scheme() == "s3" && change.bucket == source.authority())
-        .filter_map(path)
+        .filter_map(dataset_path)
         .collect()
 }
 

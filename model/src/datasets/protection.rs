@@ -96,28 +96,30 @@ pub fn plan(inputs: &Inputs<'_>, status: &mut DatasetStatus) -> Actions {
 fn rule_state(state: &State<'_>, request: &Request, choice: Choice, copies: &[CopyProgress]) -> RuleState {
     let status = state.status();
     // Collect the problems with the rule's Storages and copies.
-    let mut unmet = Vec::from_iter(choice.shortage(request).map(Unmet::stalled));
+    let mut problems = Vec::from_iter(choice.shortage(request).map(Unmet::stalled));
     if status.root.is_none() {
-        unmet.push(match status.source_problem() {
+        problems.push(match status.source_problem() {
             Some(why) => Unmet::stalled(format!("its sources cannot be listed: {why}")),
             None => Unmet::for_now("waiting until its sources are listed"),
         });
     } else {
-        unmet.extend(choice.outages.iter().cloned());
+        problems.extend(choice.outages.iter().cloned());
         let copies_of_rule = copies.iter().filter(|copy| choice.storages.contains(&copy.storage));
-        unmet.extend(copies_of_rule.filter_map(|copy| copy.unmet.clone()));
+        problems.extend(copies_of_rule.filter_map(|copy| copy.unmet.clone()));
     }
     // If the copies are in order, a rule that follows the sources is still unmet while they may be ahead of the copies.
-    if unmet.is_empty() && request.follows() {
-        let accepted = state.protection.version;
-        let current = status.version;
+    if problems.is_empty() && request.follows() {
+        let accepted_number = state.protection.version;
+        let current_number = status.version;
         // If the spec has changed since the last scan, the new sources or filter may have files that no copy has yet.
         let has_other_sources = status.observed_generation != state.dataset.metadata.generation;
-        unmet.extend(match status.source_problem() {
-            Some(_) if accepted != current => {
-                Some(Unmet::stalled(format!("version {current} was only at the source; the copies have {accepted}")))
+        problems.extend(match status.source_problem() {
+            Some(_) if accepted_number != current_number => Some(Unmet::stalled(format!(
+                "version {current_number} was only at the source; the copies have {accepted_number}"
+            ))),
+            None if accepted_number != current_number => {
+                Some(Unmet::for_now(format!("copying version {current_number}")))
             }
-            None if accepted != current => Some(Unmet::for_now(format!("copying version {current}"))),
             None if !status.scan.has_answered(state.protection.awaited_scan) || has_other_sources => {
                 Some(Unmet::for_now("listing its sources"))
             }
@@ -125,23 +127,23 @@ fn rule_state(state: &State<'_>, request: &Request, choice: Choice, copies: &[Co
         });
     }
     if request.follows() {
-        unmet.extend(status.broken_restore_points().map(Unmet::stalled));
-        unmet.extend(state.protection.busy_files.as_ref().map(|files| {
+        problems.extend(status.broken_restore_points().map(Unmet::stalled));
+        problems.extend(state.protection.busy_files.as_ref().map(|files| {
             Unmet::stalled(format!(
                 "files change too fast to be copied ({files}); the copies keep their last whole contents, and all other files \
                  are protected: let them rest, or leave them out with `fluvial dataset set-source --exclude`"
             ))
         }));
     }
-    let stalled = unmet.iter().any(|unmet| unmet.needs_user);
-    let mut texts: Vec<String> = unmet.into_iter().map(|unmet| unmet.message).collect();
-    texts.dedup();
+    let stalled = problems.iter().any(|problem| problem.needs_user);
+    let mut messages: Vec<String> = problems.into_iter().map(|problem| problem.message).collect();
+    messages.dedup();
     RuleState {
         rule: request.name.clone(),
         observed: request.observed.clone(),
         wanted: request.spec.copies,
         storages: choice.storages,
-        problem: (!texts.is_empty()).then(|| texts.join("; ")),
+        problem: (!messages.is_empty()).then(|| messages.join("; ")),
         stalled,
     }
 }
@@ -150,36 +152,44 @@ fn rule_state(state: &State<'_>, request: &Request, choice: Choice, copies: &[Co
 fn schedule_scan(state: &mut State<'_>, requests: &[Request], has_new_rule: bool) {
     let inputs = state.inputs;
     let status = state.status();
-    let last = status.scan.full_scan_time.or(status.scanned_time);
-    let following = || requests.iter().filter(|request| request.follows());
+    let last_scan_time = status.scan.full_scan_time.or(status.scanned_time);
+    let following_rules = || requests.iter().filter(|request| request.follows());
     // Scans are scheduled only if a rule follows the sources, the sources are available, and they were scanned before.
     let is_polled =
-        following().next().is_some() && !state.dataset.sources().is_empty() && status.source_outage.is_none();
-    let last = match last {
-        Some(last) if is_polled => last,
+        following_rules().next().is_some() && !state.dataset.sources().is_empty() && status.source_outage.is_none();
+    let last_scan_time = match last_scan_time {
+        Some(last_scan_time) if is_polled => last_scan_time,
         _ => {
             state.protection.scan_time = None;
             return;
         }
     };
-    let due = state.protection.scan_time;
+    let due_time = state.protection.scan_time;
     // A sync that reads the sources lists them itself, so no scan is scheduled while it runs.
     let is_listing = state.protection.tasks.iter().any(|task| task.running && task.reads_source);
-    if has_new_rule || due.is_none_or(|due| due <= last) {
-        let unchanged_for =
-            status.current_version().map_or(SignedDuration::ZERO, |version| last.duration_since(version.time));
-        let scan_duration = due.map_or(SignedDuration::ZERO, |due| last.duration_since(due));
+    if has_new_rule || due_time.is_none_or(|due_time| due_time <= last_scan_time) {
+        let unchanged_for = status
+            .current_version()
+            .map_or(SignedDuration::ZERO, |version| last_scan_time.duration_since(version.time));
+        let scan_duration = due_time.map_or(SignedDuration::ZERO, |time| last_scan_time.duration_since(time));
         // The default pause is a twentieth of the time for which the sources have been unchanged, or five times the
         // duration of the last scan if that is more.
-        let adaptive = (unchanged_for / 20)
+        let default_pause = (unchanged_for / 20)
             .max(scan_duration.saturating_mul(5))
             .clamp(MIN_PAUSE, MAX_PAUSE)
             .max(scan_pause(&inputs));
-        let pause = following().map(|request| request.spec.interval().unwrap_or(adaptive)).min().unwrap_or(adaptive);
+        let pause = following_rules()
+            .map(|request| request.spec.interval().unwrap_or(default_pause))
+            .min()
+            .unwrap_or(default_pause);
         // With many datasets, the first pause is counted from now. Otherwise all sources that were last scanned long
         // ago would be scanned at the same time.
-        let start = if inputs.protected > FEW_DATASETS && (has_new_rule || due.is_none()) { inputs.now } else { last };
-        state.protection.scan_time = start.checked_add(pause).ok();
+        let pause_start = if inputs.protected > FEW_DATASETS && (has_new_rule || due_time.is_none()) {
+            inputs.now
+        } else {
+            last_scan_time
+        };
+        state.protection.scan_time = pause_start.checked_add(pause).ok();
     }
     if is_listing {
         state.protection.scan_time = None;

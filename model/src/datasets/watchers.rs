@@ -74,13 +74,13 @@ impl<'a> Watchers<'a> {
         }
         // A follower with several targets plans again in each round. Its mirrors are found without the plans, so that
         // the polls are not interrupted.
-        let homes = self.known.homes.iter().filter(|copy| copy.mirror && !self.dataset.has_source_in(copy));
+        let mirror_copies = self.known.homes.iter().filter(|copy| copy.mirror && !self.dataset.has_source_in(copy));
         let mut mirrors = Vec::new();
         for name in follower.targets() {
             let storage = self.storages.get(name)?;
             let count_before = mirrors.len();
-            let in_storage = homes.clone().filter(|copy| copy.is_in(storage));
-            mirrors.extend(in_storage.map(|copy| Mirror { copy, storage, executor: &copy.cluster }));
+            let copies_in_storage = mirror_copies.clone().filter(|copy| copy.is_in(storage));
+            mirrors.extend(copies_in_storage.map(|copy| Mirror { copy, storage, executor: &copy.cluster }));
             // A target without a mirror is expected only if a cutover has made that mirror the source.
             if mirrors.len() == count_before && self.dataset.cutover().is_none_or(|cutover| cutover.storage != name) {
                 return None;
@@ -96,19 +96,21 @@ impl<'a> Watchers<'a> {
         follower: &DataMigrate,
         status: &'a DataMigrateStatus,
     ) -> Option<BTreeMap<String, WatchWork>> {
-        let polls = status.follow.as_ref()?.polls.as_ref()?;
-        let pace = Pace { interval_seconds: follower.spec.follow?.interval_seconds, pass_seconds: polls.pass_seconds };
-        let task = WatchTask::Poll { pace, quiet_seconds: polls.quiet_seconds };
-        let work = |sources| self.work(format!("poll-{}-{}", follower.metadata.uid, polls.after_pass), task, sources);
-        let mut all = BTreeMap::from([(self.reader()?, work(route::mount_endpoints(self.dataset)))]);
+        let poll_status = status.follow.as_ref()?.polls.as_ref()?;
+        let pace =
+            Pace { interval_seconds: follower.spec.follow?.interval_seconds, pass_seconds: poll_status.pass_seconds };
+        let task = WatchTask::Poll { pace, quiet_seconds: poll_status.quiet_seconds };
+        let new_poll =
+            |sources| self.work(format!("poll-{}-{}", follower.metadata.uid, poll_status.after_pass), task, sources);
+        let mut work_by_cluster = BTreeMap::from([(self.reader()?, new_poll(route::mount_endpoints(self.dataset)))]);
         for Mirror { copy, storage, executor } in self.mirrors(follower, status)? {
             if !self.can_watch(executor) {
                 return None;
             }
             let uri = Uri::parse(&copy.uri).ok()?;
-            let work = all.entry(executor.clone()).or_insert_with(|| work(Vec::new()));
+            let work = work_by_cluster.entry(executor.clone()).or_insert_with(|| new_poll(Vec::new()));
             work.mirrors.push(route::storage_endpoint(storage, uri));
         }
-        Some(all)
+        Some(work_by_cluster)
     }
 }

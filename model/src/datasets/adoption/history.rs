@@ -53,19 +53,23 @@ pub(super) fn merge(
     // A newer description, or the first one, contributes all its versions. Any other adds only those in its copy.
     let takes_all = is_newer || status.versions.is_empty();
     if is_from_lost_hub {
-        let last = description.versions.last().map_or(0, |version| version.number).max(description.next_version);
-        status.next_version = status.next_version.max(last + NUMBER_JUMP);
+        let highest_number =
+            description.versions.last().map_or(0, |version| version.number).max(description.next_version);
+        status.next_version = status.next_version.max(highest_number + NUMBER_JUMP);
     }
-    for described in description.versions.iter().filter(|version| takes_all || roots_in_copy.contains(&version.root)) {
-        let number = add_or_update_version(status, described, roots_in_copy.contains(&described.root), is_newer);
-        if number != described.number {
-            notes.push(format!("its version {} is version {number} here", described.number));
+    for described_version in
+        description.versions.iter().filter(|version| takes_all || roots_in_copy.contains(&version.root))
+    {
+        let number =
+            add_or_update_version(status, described_version, roots_in_copy.contains(&described_version.root), is_newer);
+        if number != described_version.number {
+            notes.push(format!("its version {} is version {number} here", described_version.number));
         }
         // A tag that is already in use moves to this version only if the description is newer.
-        for tag in &described.tags {
+        for tag in &described_version.tags {
             if is_newer || !status.versions.iter().any(|version| version.tags.contains(tag)) {
                 for version in &mut status.versions {
-                    version.tags.retain(|own| own != tag);
+                    version.tags.retain(|other_tag| other_tag != tag);
                     if version.number == number {
                         version.tags.push(tag.clone());
                     }
@@ -80,32 +84,47 @@ pub(super) fn merge(
 ///
 /// `has_manifest` says whether the copy stores the version's manifest. `is_newer` says whether the description is more
 /// recent than the history.
-fn add_or_update_version(status: &mut DatasetStatus, described: &Version, has_manifest: bool, is_newer: bool) -> u64 {
-    let is_same =
-        |version: &Version| version.number == described.number && described.roots().any(|root| version.has_root(root));
-    let by_root = status.versions.iter().position(|version| version.has_root(&described.root));
-    if let Some(index) = by_root.or_else(|| status.versions.iter().position(is_same)) {
-        let existing = &mut status.versions[index];
-        if has_manifest && (existing.root == described.root || existing.lacks_manifest || !existing.digested) {
+fn add_or_update_version(
+    status: &mut DatasetStatus,
+    described_version: &Version,
+    has_manifest: bool,
+    is_newer: bool,
+) -> u64 {
+    let is_same = |version: &Version| {
+        version.number == described_version.number && described_version.roots().any(|root| version.has_root(root))
+    };
+    let index_by_root = status.versions.iter().position(|version| version.has_root(&described_version.root));
+    if let Some(index) = index_by_root.or_else(|| status.versions.iter().position(is_same)) {
+        let existing_version = &mut status.versions[index];
+        if has_manifest
+            && (existing_version.root == described_version.root
+                || existing_version.lacks_manifest
+                || !existing_version.digested)
+        {
             // The version takes the root that the copy holds, because reads find a copy by that root.
-            let earlier = std::mem::replace(&mut existing.root, described.root.clone());
-            existing.aliases.push(earlier);
-            existing.aliases.retain(|alias| *alias != described.root);
-            existing.digested = described.digested;
-            existing.lacks_manifest = false;
+            let old_root = std::mem::replace(&mut existing_version.root, described_version.root.clone());
+            existing_version.aliases.push(old_root);
+            existing_version.aliases.retain(|alias| *alias != described_version.root);
+            existing_version.digested = described_version.digested;
+            existing_version.lacks_manifest = false;
         }
         if is_newer {
-            existing.replaced_time = described.replaced_time;
-            existing.gaps = described.gaps.clone();
-            existing.restore_point = described.restore_point.or(existing.restore_point);
+            existing_version.replaced_time = described_version.replaced_time;
+            existing_version.gaps = described_version.gaps.clone();
+            existing_version.restore_point = described_version.restore_point.or(existing_version.restore_point);
         }
-        return existing.number;
+        return existing_version.number;
     }
 
     // The version is new. It keeps its described number, unless another version has that number.
-    let next = status.versions.last().map_or(1, |last| last.number + 1).max(status.next_version);
-    let number = if status.version_numbered(described.number).is_some() { next } else { described.number };
-    let aliases = described.aliases.iter().filter(|alias| status.version_of(alias).is_none()).cloned().collect();
+    let next_number = status.versions.last().map_or(1, |last| last.number + 1).max(status.next_version);
+    let number = if status.version_numbered(described_version.number).is_some() {
+        next_number
+    } else {
+        described_version.number
+    };
+    let aliases =
+        described_version.aliases.iter().filter(|alias| status.version_of(alias).is_none()).cloned().collect();
     let version = Version {
         number,
         aliases,
@@ -116,7 +135,7 @@ fn add_or_update_version(status: &mut DatasetStatus, described: &Version, has_ma
         inherits: None,
         compared_with: None,
         lacks_manifest: !has_manifest,
-        ..described.clone()
+        ..described_version.clone()
     };
     status.versions.insert(status.versions.partition_point(|version| version.number < number), version);
     number
@@ -137,26 +156,26 @@ pub(super) fn renew_restore_points(status: &mut DatasetStatus, description: &Des
 /// Chooses the current version. Versions that a copy holds come first, and among them the one that the dataset is
 /// rolled back to, or else the latest.
 pub(super) fn choose_current(status: &mut DatasetStatus) {
-    let rolled_back = status.rollback.as_ref().map(|rollback| rollback.version);
+    let rollback_number = status.rollback.as_ref().map(|rollback| rollback.version);
     let rank = |version: &&Version| {
         let is_readable = status.homes.iter().any(|copy| copy.holds(&version.root));
         (
             is_readable,
-            Some(version.number) == rolled_back,
+            Some(version.number) == rollback_number,
             version.replaced_time.unwrap_or(Timestamp::MAX),
             version.number,
         )
     };
-    let Some(chosen) = status.versions.iter().filter(|version| !version.lacks_manifest).max_by_key(rank).cloned()
+    let Some(best_version) = status.versions.iter().filter(|version| !version.lacks_manifest).max_by_key(rank).cloned()
     else {
         status.rollback = None;
         return;
     };
-    status.rollback.take_if(|rollback| rollback.version != chosen.number);
-    status.version = chosen.number;
-    status.root = Some(chosen.root);
-    status.digested = chosen.digested;
-    status.files = chosen.files;
-    status.directories = chosen.directories;
-    status.total_bytes = chosen.bytes;
+    status.rollback.take_if(|rollback| rollback.version != best_version.number);
+    status.version = best_version.number;
+    status.root = Some(best_version.root);
+    status.digested = best_version.digested;
+    status.files = best_version.files;
+    status.directories = best_version.directories;
+    status.total_bytes = best_version.bytes;
 }

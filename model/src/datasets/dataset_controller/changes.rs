@@ -28,23 +28,26 @@ pub fn record_change(status: &mut DatasetStatus) -> bool {
 /// Records that these paths have changed at the dataset's sources. Returns whether the status has changed, which it has
 /// not if a pending scan already covers them.
 pub fn record_paths(status: &mut DatasetStatus, paths: &[String]) -> bool {
-    let is_new = status.scan.count_change();
+    let is_new_change = status.scan.count_change();
     let number = status.scan.source_changes;
     let changes = &mut status.scan.reported_changes;
-    if is_new {
+    if is_new_change {
         changes.push(ReportedChange { number, ..ReportedChange::default() });
     }
     // A pending change without an entry already stands for all paths.
     let Some(change) = changes.last_mut().filter(|change| change.number == number) else { return false };
-    let recorded = || change.prefixes.iter().map(String::as_str);
-    let mut uncovered = paths.iter().filter(|path| !recorded().any(|prefix| path.starts_with(prefix))).peekable();
-    if uncovered.peek().is_none() {
-        return is_new;
+    let recorded_prefixes = || change.prefixes.iter().map(String::as_str);
+    let mut uncovered_paths =
+        paths.iter().filter(|path| !recorded_prefixes().any(|prefix| path.starts_with(prefix))).peekable();
+    if uncovered_paths.peek().is_none() {
+        return is_new_change;
     }
     // Each new prefix costs a write to the store. As a burst goes on, paths lose their last 3, 15, 63 and then all
     // bytes, so that one prefix covers more of the later notifications.
     let dropped_bytes = 4_usize.saturating_pow(change.updates / EXACT_UPDATES) - 1;
-    let prefixes = bounded(recorded().chain(uncovered.map(|path| cut(path, path.len().saturating_sub(dropped_bytes)))));
+    let prefixes = bounded(
+        recorded_prefixes().chain(uncovered_paths.map(|path| cut(path, path.len().saturating_sub(dropped_bytes)))),
+    );
     // The empty prefix covers all paths, which is recorded as a change without an entry.
     if prefixes == [""] {
         changes.pop();

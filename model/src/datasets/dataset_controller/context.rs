@@ -117,13 +117,16 @@ impl Limits {
     /// The limits that a dataset's runtimes, node affinity and placement mode set for its cache.
     pub(super) fn of(dataset: &DatasetSpec) -> Self {
         let replicas = dataset.runtimes.iter().find_map(|runtime| runtime.replicas);
-        let required = dataset.node_affinity.as_ref().and_then(|nodes| nodes.required.clone());
+        let required_affinity = dataset.node_affinity.as_ref().and_then(|nodes| nodes.required.clone());
         // The Dataset's tolerations apply only if it selects its cache nodes by a replica count or a node affinity.
         // Otherwise the data is cached on whichever nodes the reading pods run.
-        let chosen = replicas.is_some() || required.is_some();
+        let selects_nodes = replicas.is_some() || required_affinity.is_some();
         let exclusive = replicas.is_some() && dataset.placement == "Exclusive";
-        let worker_nodes =
-            chosen.then(|| WorkerNodes { required, tolerations: dataset.tolerations.clone(), exclusive });
+        let worker_nodes = selects_nodes.then(|| WorkerNodes {
+            required: required_affinity,
+            tolerations: dataset.tolerations.clone(),
+            exclusive,
+        });
         let quota_bytes = dataset.runtimes.iter().find_map(|runtime| runtime.quota_bytes);
         Self { replicas: replicas.map(|replicas| u32::try_from(replicas).unwrap_or(0)), worker_nodes, quota_bytes }
     }

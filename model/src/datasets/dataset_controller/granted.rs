@@ -28,9 +28,9 @@ pub(super) fn enforce(inputs: &Inputs<'_>, next: &mut Plan) {
     {
         return;
     }
-    // `unserved` collects, by cluster, why a cache or engine was refused. Assignments are ordered by id, so a cache or
-    // an engine is checked before the mounts that read it.
-    let mut unserved: BTreeMap<String, String> = BTreeMap::new();
+    // `cache_refusals` says, by cluster, why a cache or engine was refused. Assignments are ordered by id, so a cache
+    // or an engine is checked before the mounts that read it.
+    let mut cache_refusals: BTreeMap<String, String> = BTreeMap::new();
     let mut relay_refusals = refused_relays(inputs, next);
     for (cluster, WorkById(mut work)) in std::mem::take(&mut next.assignments) {
         let is_mount_of_work =
@@ -48,15 +48,15 @@ pub(super) fn enforce(inputs: &Inputs<'_>, next: &mut Plan) {
         }
         let relay_refusal = if matches!(work, Work::Cache(_)) { relay_refusals.remove(&cluster) } else { None };
         // Keep the assignment, or show its refusal in the status. A mount is also refused if its cluster's cache was.
-        match boundary
+        let refusal = boundary
             .refusal(&cluster, &work)
             .or(write_refusal)
             .or(relay_refusal)
-            .or_else(|| mount.and(unserved.get(&cluster).cloned()))
-        {
+            .or_else(|| mount.and(cache_refusals.get(&cluster).cloned()));
+        match refusal {
             None => {
-                let admitted = boundary.admit(&cluster, &work, false);
-                next.assignments.extend(admitted.map(|work| (cluster, WorkById(work.into_owned()))));
+                let admitted_work = boundary.admit(&cluster, &work, false);
+                next.assignments.extend(admitted_work.map(|work| (cluster, WorkById(work.into_owned()))));
             }
             // The refusal of a relay is shown on the cache that reads through it; see `refused_relays`.
             Some(_) if matches!(work, Work::Serve(_)) => {}
@@ -80,13 +80,16 @@ pub(super) fn enforce(inputs: &Inputs<'_>, next: &mut Plan) {
                     status.reason = Reason::Unset;
                     status.message = why;
                 }
-                None => _ = unserved.insert(cluster, why),
+                None => {
+                    cache_refusals.insert(cluster, why);
+                }
             },
         }
     }
     // A relay is not needed once the cache that reads through it has been refused.
-    next.assignments.retain(|(_, work)| !matches!(&work.0, Work::Serve(serve) if unserved.contains_key(&serve.peer)));
-    show_refusals(inputs, next, unserved);
+    next.assignments
+        .retain(|(_, work)| !matches!(&work.0, Work::Serve(serve) if cache_refusals.contains_key(&serve.peer)));
+    show_refusals(inputs, next, cache_refusals);
     if !grants.is_open() {
         next.status.outside = outside(inputs, next);
     }
@@ -142,14 +145,14 @@ fn confine(inputs: &Inputs<'_>, boundary: &Boundary<'_>, cluster: &str, work: &m
         Work::Engine(engine) => {
             // Locations that only the engine reads are restricted by the rights of whoever configured the runtime. The
             // others are restricted like the dataset's sources.
-            let (own, native): (Vec<_>, Vec<_>) = engine
+            let (engine_endpoints, native_endpoints): (Vec<_>, Vec<_>) = engine
                 .mounts
                 .iter_mut()
                 .map(|mount| &mut mount.endpoint)
                 .partition(|endpoint| endpoint.uri.is_engine());
-            let author = if has_users_runtime(inputs) { boundary.of_user() } else { *boundary };
-            own.into_iter().for_each(|endpoint| author.confine(cluster, endpoint));
-            boundary.confine_sources(inputs.dataset, cluster, native);
+            let author_boundary = if has_users_runtime(inputs) { boundary.of_user() } else { *boundary };
+            engine_endpoints.into_iter().for_each(|endpoint| author_boundary.confine(cluster, endpoint));
+            boundary.confine_sources(inputs.dataset, cluster, native_endpoints);
             if engine.writable { write_refusal } else { None }
         }
         Work::Cache(cache) => {
@@ -184,7 +187,7 @@ fn serves_administrator(inputs: &Inputs<'_>, next: &Plan, cluster: &String) -> b
 fn outside(inputs: &Inputs<'_>, next: &Plan) -> Vec<OutsidePlace> {
     let scope = inputs.scope();
     let mut places = Vec::new();
-    let place = |kind: &str, cluster: &String, reason: String| OutsidePlace {
+    let new_place = |kind: &str, cluster: &String, reason: String| OutsidePlace {
         kind: kind.to_owned(),
         cluster: cluster.clone(),
         reason,
@@ -192,13 +195,14 @@ fn outside(inputs: &Inputs<'_>, next: &Plan) -> Vec<OutsidePlace> {
     };
     // The sources in the spec still have their files after a cutover, so they are checked in the cluster that listed
     // them before the cutover.
-    let lister = next.status.cutover.as_ref().map_or(&next.status.source_cluster, |cutover| &cutover.previous_cluster);
+    let listing_cluster =
+        next.status.cutover.as_ref().map_or(&next.status.source_cluster, |cutover| &cutover.previous_cluster);
     for (_, uri) in inputs.dataset.spec.readable_mounts().into_iter().filter(|(_, uri)| uri.is_local()) {
-        let Some(cluster) = lister else { break };
-        let folder = Need::Folder { cluster: Some(cluster.clone()), path: uri.path().to_owned() };
-        let need = if uri.is_folder() && !scope.is_exempt() { folder } else { Need::Cluster(cluster.clone()) };
+        let Some(cluster) = listing_cluster else { break };
+        let folder_need = Need::Folder { cluster: Some(cluster.clone()), path: uri.path().to_owned() };
+        let need = if uri.is_folder() && !scope.is_exempt() { folder_need } else { Need::Cluster(cluster.clone()) };
         places.extend(
-            scope.lacks(&[need]).map(|why| OutsidePlace { uri: uri.to_string(), ..place("source", cluster, why) }),
+            scope.lacks(&[need]).map(|why| OutsidePlace { uri: uri.to_string(), ..new_place("source", cluster, why) }),
         );
     }
     for copy in &next.status.homes {
@@ -207,11 +211,11 @@ fn outside(inputs: &Inputs<'_>, next: &Plan) -> Vec<OutsidePlace> {
             storage: copy.storage.clone(),
             uri: copy.uri.clone(),
             bytes: Some(copy.bytes.saturating_add(copy.kept_bytes)),
-            ..place(if copy.mirror { "mirror" } else { "home" }, &copy.cluster, why)
+            ..new_place(if copy.mirror { "mirror" } else { "home" }, &copy.cluster, why)
         }));
     }
     for (cluster, _) in next.assignments.iter().filter(|(_, work)| matches!(work.0, Work::Cache(_))) {
-        places.extend(scope.lacks(&[Need::Cluster(cluster.clone())]).map(|why| place("cache", cluster, why)));
+        places.extend(scope.lacks(&[Need::Cluster(cluster.clone())]).map(|why| new_place("cache", cluster, why)));
     }
     places
 }

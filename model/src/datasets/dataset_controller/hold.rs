@@ -54,55 +54,59 @@ pub fn has_volumes(cluster: &Cluster, report: Option<&Report>) -> bool {
 /// none is left, sets the time of confirmation.
 pub(super) fn confirm(inputs: &Inputs<'_>, next: &mut Plan) {
     let Some(hold) = &mut next.status.write_hold else { return };
-    let mut waiting = Vec::new();
-    for (name, WorkById(work)) in &next.assignments {
-        let cluster = inputs.clusters.get(name);
-        let reported = report(inputs, name, work);
+    let mut unpaused_writers = Vec::new();
+    for (cluster_name, WorkById(work)) in &next.assignments {
+        let cluster = inputs.clusters.get(cluster_name);
+        let work_report = report(inputs, cluster_name, work);
         let reason_for_wait = || {
             let too_old = cluster.and_then(|cluster| features::cluster_too_old(cluster, &features::needed(work)));
             too_old.unwrap_or_else(|| "a file is open for writing, or there is no answer".to_owned())
         };
         match work {
             Work::Engine(engine) if engine.writable => {
-                waiting.push(format!("{} in cluster {name}, {CANNOT_BE_HELD}", engine.engine))
+                unpaused_writers.push(format!("{} in cluster {cluster_name}, {CANNOT_BE_HELD}", engine.engine))
             }
-            Work::Cache(cache) if cluster.is_some_and(|cluster| has_volumes(cluster, reported)) => {
+            Work::Cache(cache) if cluster.is_some_and(|cluster| has_volumes(cluster, work_report)) => {
                 let writers =
-                    if let Some(Report::Cache(reported)) = reported { reported.writers.as_deref() } else { None };
+                    if let Some(Report::Cache(report)) = work_report { report.writers.as_deref() } else { None };
                 let has_writer = cache.hold.is_some() || writers.is_some();
                 hold.has_writers |= has_writer;
                 if has_writer && writers.and_then(|writers| writers.held.as_ref()) != Some(&hold.id) {
                     let node =
                         writers.and_then(|writers| writers.waiting_for.as_ref()).map(|node| format!(" on node {node}"));
-                    waiting.push(format!(
-                        "the pod volumes{} in cluster {name} ({})",
+                    unpaused_writers.push(format!(
+                        "the pod volumes{} in cluster {cluster_name} ({})",
                         node.unwrap_or_default(),
                         reason_for_wait()
                     ));
                 }
             }
             Work::Mount(mount) => {
-                let reported = if let Some(Report::Mount(reported)) = reported { Some(reported) } else { None };
-                let has_writer = mount.hold.is_some() || reported.is_some_and(|report| report.writable);
+                let mount_report = if let Some(Report::Mount(report)) = work_report { Some(report) } else { None };
+                let has_writer = mount.hold.is_some() || mount_report.is_some_and(|report| report.writable);
                 hold.has_writers |= has_writer;
-                if has_writer && reported.and_then(|report| report.held.as_ref()) != Some(&hold.id) {
-                    waiting.push(format!("the mount at {} in cluster {name} ({})", mount.directory, reason_for_wait()));
+                if has_writer && mount_report.and_then(|report| report.held.as_ref()) != Some(&hold.id) {
+                    unpaused_writers.push(format!(
+                        "the mount at {} in cluster {cluster_name} ({})",
+                        mount.directory,
+                        reason_for_wait()
+                    ));
                 }
             }
             _ => {}
         }
     }
-    waiting.truncate(NAMED);
-    hold.confirmed_time = waiting.is_empty().then(|| hold.confirmed_time.unwrap_or(inputs.now));
-    hold.waiting_for = waiting;
+    unpaused_writers.truncate(NAMED);
+    hold.confirmed_time = unpaused_writers.is_empty().then(|| hold.confirmed_time.unwrap_or(inputs.now));
+    hold.waiting_for = unpaused_writers;
 }
 
-/// Why a running mount would stop working if the dataset changed from `before` to `after`. `None` if it would keep
-/// working, or is not running.
+/// Why a running mount would stop working if the dataset changed from `old_dataset` to `new_dataset`. `None` if it
+/// would keep working, or is not running.
 pub(crate) fn breakage(
     mount: &DatasetMount,
-    before: &Dataset,
-    after: &Dataset,
+    old_dataset: &Dataset,
+    new_dataset: &Dataset,
     clusters: &BTreeMap<String, Cluster>,
     storages: &BTreeMap<String, Storage>,
 ) -> Option<String> {
@@ -110,27 +114,27 @@ pub(crate) fn breakage(
     if !matches!(phase, DatasetMountPhase::Mounted | DatasetMountPhase::Mounting) {
         return None;
     }
-    let status = after.status.as_ref()?;
+    let status = new_dataset.status.as_ref()?;
     let cluster = &mount.spec.cluster;
-    let endpoints = route::mount_endpoints(after);
+    let endpoints = route::mount_endpoints(new_dataset);
     // A mount that writes directly to the sources must be able to write to the new ones. Any other only needs to read.
-    if status.engine_in(cluster).is_none()
+    let writes_to_sources = status.engine_in(cluster).is_none()
         && !mount.spec.read_only
-        && writes::access(&after.spec.access_modes) != WriteAccess::None
-    {
-        if let Err(Refusal::Fails(why)) = writes::reachable_sources(after, status, clusters, mount) {
+        && writes::access(&new_dataset.spec.access_modes) != WriteAccess::None;
+    if writes_to_sources {
+        if let Err(Refusal::Fails(why)) = writes::reachable_sources(new_dataset, status, clusters, mount) {
             return Some(why);
         }
-        if is_read_only(after) && !is_read_only(before) {
+        if is_read_only(new_dataset) && !is_read_only(old_dataset) {
             return Some("one of the sources sets readOnly, so the whole copy would be read-only".to_owned());
         }
         // Files in a folder have owners, so a job's mount cannot move from or to a folder.
         let has_owners =
-            route::mount_endpoints(before).iter().chain(&endpoints).any(|endpoint| endpoint.uri.is_folder());
+            route::mount_endpoints(old_dataset).iter().chain(&endpoints).any(|endpoint| endpoint.uri.is_folder());
         return (has_owners && Path::new(&mount.spec.directory).starts_with(JOB_MOUNTS))
             .then(|| "its job would no longer own the files that it has written; let the job end first".to_owned());
     }
-    unreadable(cluster, after, clusters, storages)
+    unreadable(cluster, new_dataset, clusters, storages)
 }
 
 /// Why the pod volumes of a cluster would stop working if the dataset changed from `before` to `after`. `None` if they
@@ -159,23 +163,24 @@ fn is_read_only(dataset: &Dataset) -> bool {
 /// Why a cluster, or the engine that serves there, could not read the dataset's sources.
 fn unreadable(
     cluster: &str,
-    after: &Dataset,
+    dataset: &Dataset,
     clusters: &BTreeMap<String, Cluster>,
     storages: &BTreeMap<String, Storage>,
 ) -> Option<String> {
-    let engine = after.status.as_ref()?.engine_in(cluster).and_then(|engine| engines::definition(&engine.name));
-    let endpoints = route::mount_endpoints(after);
+    let engine = dataset.status.as_ref()?.engine_in(cluster).and_then(|engine| engines::definition(&engine.name));
+    let endpoints = route::mount_endpoints(dataset);
     // Only the dataset's own sources count, because a copy is outdated by the next change.
-    let sources = route::own_sources(after, storages);
+    let sources = route::own_sources(dataset, storages);
     if route::nearest(&sources, cluster).is_none() {
         return Some(format!(
             "the cluster does not reach {}; stop using the dataset there first",
             endpoints.first()?.uri
         ));
     }
-    let too_old = features::cluster_too_old(clusters.get(cluster)?, &features::needed_to_read(&endpoints));
-    let mounts: Vec<_> = endpoints.iter().map(|endpoint| EngineMount::native(endpoint, true)).collect();
-    too_old
+    let old_agent_problem = features::cluster_too_old(clusters.get(cluster)?, &features::needed_to_read(&endpoints));
+    let read_only = true;
+    let mounts: Vec<_> = endpoints.iter().map(|endpoint| EngineMount::native(endpoint, read_only)).collect();
+    old_agent_problem
         .or_else(|| lending::refusal(clusters, cluster, &endpoints, lending::Access::Read))
         .or_else(|| engine?.check(&mounts).err())
 }

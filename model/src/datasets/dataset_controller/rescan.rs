@@ -79,12 +79,14 @@ fn full_scan_due(dataset: &Dataset) -> Option<Timestamp> {
     }
 
     // Otherwise the scan is due after the shortest interval that applies, or when a CopyRule has scheduled it.
-    let last = status.scan.full_scan_time.or(status.scanned_time)?;
+    let last_scan_time = status.scan.full_scan_time.or(status.scanned_time)?;
     let intervals =
         [every(&dataset.metadata), poll_interval(status), status.scan.full_scan_time.map(|_| FULL_SCAN_INTERVAL)];
-    let periodic = intervals.into_iter().flatten().min().and_then(|interval| last.checked_add(interval).ok());
-    let by_rule = status.protection.as_ref().and_then(|protection| protection.scan_time).filter(|time| *time > last);
-    periodic.into_iter().chain(by_rule).min()
+    let periodic_time =
+        intervals.into_iter().flatten().min().and_then(|interval| last_scan_time.checked_add(interval).ok());
+    let rule_time =
+        status.protection.as_ref().and_then(|protection| protection.scan_time).filter(|time| *time > last_scan_time);
+    periodic_time.into_iter().chain(rule_time).min()
 }
 
 /// Decides whether the scan that has begun in `status` may be partial, because only reported changes made it due. If
@@ -338,11 +340,12 @@ pub enum Freshness {
 /// decide whether to wait for a scan.
 pub fn freshness(dataset: &Dataset) -> Freshness {
     let Some(status) = &dataset.status else { return Freshness::Fixed };
-    let unscannable = scanned_condition(status)
+    let blocking_condition = scanned_condition(status)
         .filter(|condition| [scanned::NO_MOUNTS, scanned::UNSUPPORTED].contains(&&*condition.reason));
     if status.root.is_none() || status.rollback.is_some() || dataset.sources().is_empty() {
         Freshness::Fixed
-    } else if let Some(why) = status.source_problem().or(unscannable.map(|condition| condition.message.as_str())) {
+    } else if let Some(why) = status.source_problem().or(blocking_condition.map(|condition| condition.message.as_str()))
+    {
         Freshness::Unknown(why.to_owned())
     } else if status.observed_generation == dataset.metadata.generation
         && status.scan.rescan_handled == requested(dataset)

@@ -28,13 +28,15 @@ pub(super) fn update(state: &mut State<'_>, chosen: &[String]) -> Option<Version
 ///
 /// Candidates are the versions of the chosen, rule-made and draining copies that are Ready, the version accepted so
 /// far, and the target of a rollback.
-fn choose(state: &State<'_>, chosen: &[String]) -> Option<Version> {
+fn choose(state: &State<'_>, chosen_storages: &[String]) -> Option<Version> {
     let status = state.status();
     let is_of_rule_or_drain = |copy: &&DatasetCopy| !copy.rule.is_empty() || state.is_draining(copy);
-    let homes =
-        chosen.iter().filter_map(|name| state.mirror(name)).chain(status.homes.iter().filter(is_of_rule_or_drain));
-    let complete = homes.filter(|copy| copy.state == CopyState::Ready);
-    let mut candidates: Vec<&Version> = complete.filter_map(|copy| status.version_of(&copy.root)).collect();
+    let copies = chosen_storages
+        .iter()
+        .filter_map(|name| state.mirror(name))
+        .chain(status.homes.iter().filter(is_of_rule_or_drain));
+    let ready_copies = copies.filter(|copy| copy.state == CopyState::Ready);
+    let mut candidates: Vec<&Version> = ready_copies.filter_map(|copy| status.version_of(&copy.root)).collect();
     candidates.extend(status.version_numbered(state.protection.version));
     if status.rollback.is_some() {
         candidates.extend(status.current_version());

@@ -52,25 +52,26 @@ pub(super) fn limit(state: &State<'_>, storage: &str, need: Need, operation: &mu
     let protection = &state.protection;
     let copy = state.mirror(storage);
     let spec = &mut operation.spec;
-    let half_or_few = |files: u64| (files > 0).then(|| (files / 2).max(FEW_FILES));
+    let replace_limit = |files: u64| (files > 0).then(|| (files / 2).max(FEW_FILES));
     let files = copy.map_or(0, |copy| copy.files);
     match need {
         // The sync reads the sources. Its limit is based on the version that the other copies have, so it also applies
         // to a new copy while all of those are unreachable.
         Need::Source => {
-            spec.max_replace = half_or_few(protection.files).or(half_or_few(files));
-            let removed = protection.peak.map_or(0, |peak| peak.files.saturating_sub(files));
-            if files > 0 && removed > 0 {
-                operation.metadata.annotations.insert(RECENTLY_REMOVED.to_owned(), removed.to_string());
+            spec.max_replace = replace_limit(protection.files).or(replace_limit(files));
+            let removed_files = protection.peak.map_or(0, |peak| peak.files.saturating_sub(files));
+            if files > 0 && removed_files > 0 {
+                operation.metadata.annotations.insert(RECENTLY_REMOVED.to_owned(), removed_files.to_string());
             }
         }
         Need::Version(_) => {
             spec.max_delete = Some(UNLIMITED);
-            let previous = state.status().version_numbered(protection.previous);
-            if previous.zip(copy).is_some_and(|(previous, copy)| previous.has_root(&copy.root)) {
+            let previous_version = state.status().version_numbered(protection.previous);
+            if previous_version.zip(copy).is_some_and(|(previous_version, copy)| previous_version.has_root(&copy.root))
+            {
                 // This copy takes the same step as the one that read the sources, so the limit applies here too. That
                 // first pass may have copied more changes than the scan before it had seen.
-                spec.max_replace = half_or_few(files);
+                spec.max_replace = replace_limit(files);
             } else {
                 spec.allow_empty = true;
             }
@@ -86,23 +87,24 @@ pub(super) fn describe(state: &State<'_>, task: &CopyTask) -> String {
     let storage = &task.storage;
     let name = &meta.name;
     // Drop the advice after the semicolon, because the two commands replace it.
-    let (fact, _) = task.message.split_once("; ").unwrap_or((&task.message, ""));
+    let (refused_change, _) = task.message.split_once("; ").unwrap_or((&task.message, ""));
     let mirror = state.mirror(storage);
     let files = state.protection.peak.map_or(0, |peak| peak.files).max(mirror.map_or(0, |copy| copy.files));
     let allow_empty = if status.files == 0 || task.reason == Reason::SourceEmpty { " --allow-empty" } else { "" };
-    let accept = format!("fluvial sync {name} {} --max-delete {files}{allow_empty}", state.target_options(storage));
+    let accept_command =
+        format!("fluvial sync {name} {} --max-delete {files}{allow_empty}", state.target_options(storage));
 
     // Build the command that goes back to the version which the copies still have.
     let good_version =
         mirror.and_then(|copy| status.version_of(&copy.root)).or(status.version_numbered(state.protection.version));
     let number = good_version.map_or(0, |version| version.number);
-    let mut homes = mirror.into_iter().chain(&status.homes);
-    let holder = good_version.and_then(|version| homes.find(|copy| copy.has_files_of(version)));
-    let path = holder.filter(|copy| state.mirrors(&copy.storage).count() > 1).and_then(|copy| state.path_of(copy));
-    let holder = state.options_for(holder.map_or(storage, |copy| &copy.storage), path);
-    let go_back = format!("fluvial cutover {name}@{number} {holder} --source-lost");
+    let mut copies = mirror.into_iter().chain(&status.homes);
+    let good_copy = good_version.and_then(|version| copies.find(|copy| copy.has_files_of(version)));
+    let path = good_copy.filter(|copy| state.mirrors(&copy.storage).count() > 1).and_then(|copy| state.path_of(copy));
+    let holder_options = state.options_for(good_copy.map_or(storage, |copy| &copy.storage), path);
+    let rollback_command = format!("fluvial cutover {name}@{number} {holder_options} --source-lost");
     format!(
-        "the copies stay at version {number} ({fact}); if the change is meant, run `{accept}`; if it is damage, go back with \
-         `{go_back}`, or to an earlier restore point"
+        "the copies stay at version {number} ({refused_change}); if the change is meant, run `{accept_command}`; if \
+         it is damage, go back with `{rollback_command}`, or to an earlier restore point"
     )
 }

@@ -70,10 +70,10 @@ impl Choice {
             Rejection::Unfit(why) => Some(format!("{name}: {why}")),
         };
         let mut reasons: Vec<String> = self.reasons.iter().filter_map(explain).collect();
-        let more = reasons.len().saturating_sub(NAMED);
+        let omitted_count = reasons.len().saturating_sub(NAMED);
         reasons.truncate(NAMED);
-        if more > 0 {
-            reasons.push(format!("and {more} more"));
+        if omitted_count > 0 {
+            reasons.push(format!("and {omitted_count} more"));
         }
         let why = if !reasons.is_empty() {
             reasons.join("; ")
@@ -82,9 +82,10 @@ impl Choice {
         } else {
             "the rule selects no others".to_owned()
         };
-        let found = self.storages.len();
-        let wanted = request.spec.copies;
-        (!self.is_enough(request)).then(|| format!("only {found} of {wanted} copies have a Storage ({why})"))
+        let chosen_count = self.storages.len();
+        let wanted_count = request.spec.copies;
+        (!self.is_enough(request))
+            .then(|| format!("only {chosen_count} of {wanted_count} copies have a Storage ({why})"))
     }
 }
 
@@ -110,44 +111,46 @@ impl Candidate<'_> {
 /// Chooses the Storages of one rule, at most one in each failure domain.
 pub(super) fn choose(state: &mut State<'_>, request: &Request) -> Choice {
     let (mut candidates, mut reasons) = candidates(state, request);
-    let wanted = request.spec.copies as usize;
+    let wanted_count = request.spec.copies as usize;
     // The Storages that were chosen before come first, so that copies do not move whenever the ranking changes.
-    let earlier = state.protection.rules.iter().find(|rule_state| rule_state.rule == request.name);
-    let earlier = earlier.map(|rule_state| rule_state.storages.clone()).unwrap_or_default();
+    let earlier_state = state.protection.rules.iter().find(|rule_state| rule_state.rule == request.name);
+    let earlier_names = earlier_state.map(|rule_state| rule_state.storages.clone()).unwrap_or_default();
     let mut previously_chosen: Vec<Candidate<'_>> =
-        candidates.extract_if(.., |candidate| earlier.contains(candidate.name())).collect();
+        candidates.extract_if(.., |candidate| earlier_names.contains(candidate.name())).collect();
     previously_chosen.sort_by_key(|candidate| (candidate.storage.outage().is_some(), !candidate.has_copy));
-    let mut chosen: Vec<Candidate<'_>> = Vec::new();
-    let is_domain_free = |chosen: &[Candidate<'_>], candidate: &Candidate<'_>| {
-        chosen.iter().all(|other| other.domain != candidate.domain)
+    let mut chosen_storages: Vec<Candidate<'_>> = Vec::new();
+    let is_domain_free = |chosen_storages: &[Candidate<'_>], candidate: &Candidate<'_>| {
+        chosen_storages.iter().all(|other| other.domain != candidate.domain)
     };
     for candidate in previously_chosen {
-        if chosen.len() < wanted && is_domain_free(&chosen, &candidate) {
-            chosen.push(candidate)
+        if chosen_storages.len() < wanted_count && is_domain_free(&chosen_storages, &candidate) {
+            chosen_storages.push(candidate)
         } else {
             candidates.push(candidate)
         }
     }
     // While too few are chosen, add the best candidate that can take a copy now.
-    while chosen.len() < wanted
-        && let Some(index) =
-            candidates.iter().position(|candidate| candidate.obstacle.is_none() && is_domain_free(&chosen, candidate))
+    while chosen_storages.len() < wanted_count
+        && let Some(index) = candidates
+            .iter()
+            .position(|candidate| candidate.obstacle.is_none() && is_domain_free(&chosen_storages, candidate))
     {
-        chosen.push(candidates.remove(index));
+        chosen_storages.push(candidates.remove(index));
     }
 
-    // Replace the Storages that have been unreachable or failing for too long. Each one is taken out of `chosen` while
+    // Replace the Storages that have been unreachable or failing for too long. Each one is taken out of the list while
     // it is examined, so that its substitute may be in the same failure domain.
     let mut outages = Vec::new();
-    for index in 0..chosen.len() {
-        let incumbent = chosen.remove(index);
+    for index in 0..chosen_storages.len() {
+        let incumbent = chosen_storages.remove(index);
         let deadline = replace_time(state, request, &incumbent);
         let is_due = deadline.is_some_and(|deadline| state.has_passed(deadline));
-        let is_fit = |candidate: &Candidate<'_>| candidate.obstacle.is_none() && is_domain_free(&chosen, candidate);
+        let is_fit =
+            |candidate: &Candidate<'_>| candidate.obstacle.is_none() && is_domain_free(&chosen_storages, candidate);
         let substitute =
             candidates.iter().position(|candidate| is_fit(candidate) && (candidate.is_settled || !incumbent.has_copy));
         if is_due && let Some(substitute_index) = substitute {
-            chosen.insert(index, std::mem::replace(&mut candidates[substitute_index], incumbent));
+            chosen_storages.insert(index, std::mem::replace(&mut candidates[substitute_index], incumbent));
             continue;
         }
         if let Some(outage) = incumbent.storage.outage() {
@@ -162,19 +165,20 @@ pub(super) fn choose(state: &mut State<'_>, request: &Request) -> Choice {
                 .insert_str(0, &format!("Storage {} is unreachable ({}); ", incumbent.name(), outage.message));
             outages.push(outlook);
         }
-        chosen.insert(index, incumbent);
+        chosen_storages.insert(index, incumbent);
     }
 
     // Every candidate that is left gets a reason, which the user sees if there are too few Storages.
     for other in candidates {
-        let why =
-            other.obstacle.clone().unwrap_or_else(|| match chosen.iter().find(|taken| taken.domain == other.domain) {
+        let why = other.obstacle.clone().unwrap_or_else(|| {
+            match chosen_storages.iter().find(|rival| rival.domain == other.domain) {
                 Some(rival) => format!("it has the same {} as {}", request.spec.spread_by, rival.name()),
                 None => "enough others come first".to_owned(),
-            });
+            }
+        });
         reasons.insert(other.name().clone(), Rejection::Unfit(why));
     }
-    let mut storages: Vec<String> = chosen.iter().map(|candidate| candidate.name().clone()).collect();
+    let mut storages: Vec<String> = chosen_storages.iter().map(|candidate| candidate.name().clone()).collect();
     storages.sort();
     Choice { storages, reasons, outages }
 }
@@ -202,10 +206,10 @@ fn candidates<'a>(state: &mut State<'a>, request: &Request) -> (Vec<Candidate<'a
     let inputs = state.inputs;
     let sites = Sites::new(&state.dataset, inputs.storages, inputs.clusters);
     let spread_by = request.spec.spread_by.as_str();
-    let missing = request.spec.storages.names.iter().filter(|name| !inputs.storages.contains_key(*name));
+    let missing_names = request.spec.storages.names.iter().filter(|name| !inputs.storages.contains_key(*name));
     let mut reasons: BTreeMap<String, Rejection> =
-        missing.map(|name| (name.clone(), Rejection::Unfit("there is no such Storage".into()))).collect();
-    let mut allowed = Vec::new();
+        missing_names.map(|name| (name.clone(), Rejection::Unfit("there is no such Storage".into()))).collect();
+    let mut allowed_storages = Vec::new();
     let scope = request.scope(&inputs);
     for (name, storage) in inputs.storages {
         let is_named = request.spec.storages.names.contains(name);
@@ -216,8 +220,12 @@ fn candidates<'a>(state: &mut State<'a>, request: &Request) -> (Vec<Candidate<'a
                 reasons.insert(name.clone(), Rejection::Unfit(why));
             } else if request.spec.storages.includes(&storage.metadata) {
                 let advice = || {
-                    let any = [Need::Storage("STORAGE".to_owned())];
-                    Rejection::OthersNotGranted(inputs.grants.refusal_of(scope.namespace, "other Storages", &any))
+                    let storage_need = [Need::Storage("STORAGE".to_owned())];
+                    Rejection::OthersNotGranted(inputs.grants.refusal_of(
+                        scope.namespace,
+                        "other Storages",
+                        &storage_need,
+                    ))
                 };
                 reasons.entry("*".to_owned()).or_insert_with(advice);
             }
@@ -233,14 +241,14 @@ fn candidates<'a>(state: &mut State<'a>, request: &Request) -> (Vec<Candidate<'a
         match exclusion(state, request, storage).map_or_else(|| domain.ok_or_else(no_domain), Err) {
             Ok(domain) => {
                 let recovered_time = storage.status.as_ref().and_then(|status| status.recovered_time);
-                let settled =
+                let settle_time =
                     recovered_time.and_then(|time| time.checked_add(request.spec.replace_after().min(SETTLE)).ok());
                 // `has_passed` schedules another reconcile, which is useful only if some Storage may need a substitute.
-                let is_waited_for = inputs.storages.values().any(|other| other.outage().is_some());
+                let has_any_outage = inputs.storages.values().any(|other| other.outage().is_some());
                 let is_settled =
-                    settled.is_none_or(|time| time <= inputs.now || (is_waited_for && state.has_passed(time)));
+                    settle_time.is_none_or(|time| time <= inputs.now || (has_any_outage && state.has_passed(time)));
                 let has_copy = state.mirror(name).is_some_and(|copy| !copy.root.is_empty());
-                allowed.push(Candidate {
+                allowed_storages.push(Candidate {
                     storage,
                     domain,
                     has_copy,
@@ -248,34 +256,36 @@ fn candidates<'a>(state: &mut State<'a>, request: &Request) -> (Vec<Candidate<'a
                     is_settled,
                 });
             }
-            Err(why) => _ = reasons.insert(name.clone(), why),
+            Err(why) => {
+                reasons.insert(name.clone(), why);
+            }
         }
     }
 
     // Rank the candidates: outside the sources' failure domains first, then by their existing copies, then those
     // without a recent outage, the cheapest, and the emptiest.
-    let beside_source = source_domains(state, spread_by, &sites, &allowed);
+    let domains_of_sources = source_domains(state, spread_by, &sites, &allowed_storages);
     let rank = |candidate: &Candidate<'_>| {
         let spec = &candidate.storage.spec;
-        let used = (inputs.used_bytes)(candidate.name());
+        let used_bytes = (inputs.used_bytes)(candidate.name());
         // A rule prefers Storages that already have a copy. A drain avoids them, so that the number of copies stays the
         // same.
-        let has_any = state.status().homes.iter().any(|copy| copy.storage == *candidate.name());
-        let is_disfavoured = if request.follows() { !candidate.has_copy } else { has_any };
+        let has_any_copy = state.status().homes.iter().any(|copy| copy.storage == *candidate.name());
+        let is_disfavoured = if request.follows() { !candidate.has_copy } else { has_any_copy };
         // Non-negative floats sort in the same order as their bit patterns.
         let price = spec.price_per_gb_month.map_or(u64::MAX, |price| price.abs().to_bits());
-        let room = spec.capacity_bytes.map_or(u64::MAX, |capacity| capacity.saturating_sub(used));
+        let free_bytes = spec.capacity_bytes.map_or(u64::MAX, |capacity| capacity.saturating_sub(used_bytes));
         (
-            beside_source.contains(&candidate.domain),
+            domains_of_sources.contains(&candidate.domain),
             is_disfavoured,
             !candidate.is_settled,
             price,
-            std::cmp::Reverse(room),
-            used,
+            std::cmp::Reverse(free_bytes),
+            used_bytes,
         )
     };
-    allowed.sort_by_cached_key(rank);
-    (allowed, reasons)
+    allowed_storages.sort_by_cached_key(rank);
+    (allowed_storages, reasons)
 }
 
 /// The failure domains of the dataset's sources. A copy in one of them could be lost together with the sources.
@@ -283,30 +293,30 @@ fn source_domains(state: &State<'_>, spread_by: &str, sites: &Sites<'_>, candida
     let sources =
         if spread_by.is_empty() { Vec::new() } else { route::own_sources(&state.dataset, state.inputs.storages) };
     let endpoints = sources.iter().flat_map(|source| source.endpoints.iter().zip(sites.of_source(source)));
-    let mut beside_source: Vec<String> = endpoints
+    let mut domains: Vec<String> = endpoints
         .filter(|(_, site)| site.is_known())
         .filter_map(|(endpoint, site)| domain(state, spread_by, &site, sites.storage_around(endpoint, &site.cluster)))
         .collect();
-    let is_on_their_server = |candidate: &&Candidate<'_>| {
+    let is_on_source_server = |candidate: &&Candidate<'_>| {
         let storage_endpoint = sites::endpoint_of(candidate.storage).filter(|endpoint| !endpoint.server().is_empty());
-        let mut all = sources.iter().flat_map(|source| &source.endpoints);
-        storage_endpoint.is_some_and(|endpoint| all.any(|source| sites::is_same_server(source, &endpoint)))
+        let mut source_endpoints = sources.iter().flat_map(|source| &source.endpoints);
+        storage_endpoint.is_some_and(|endpoint| source_endpoints.any(|source| sites::is_same_server(source, &endpoint)))
     };
     // A Storage on the source's server counts as being in the source's domain, unless that server has Storages of
     // several domains, as a gateway does.
-    let on_same_server: Vec<&Candidate<'_>> = candidates.iter().filter(is_on_their_server).collect();
-    if beside_source.is_empty() && on_same_server.iter().all(|candidate| candidate.domain == on_same_server[0].domain) {
-        beside_source.extend(on_same_server.first().map(|candidate| candidate.domain.clone()));
+    let neighbours: Vec<&Candidate<'_>> = candidates.iter().filter(is_on_source_server).collect();
+    if domains.is_empty() && neighbours.iter().all(|candidate| candidate.domain == neighbours[0].domain) {
+        domains.extend(neighbours.first().map(|candidate| candidate.domain.clone()));
     }
-    beside_source
+    domains
 }
 
 /// The failure domain of a site or Storage: its value for the rule's `spreadBy`.
 fn domain(state: &State<'_>, spread_by: &str, site: &Site, storage: Option<&Storage>) -> Option<String> {
     let cluster = storage.map_or(&site.cluster, |storage| &storage.spec.cluster);
     let label = |key: &str| {
-        let own = storage.and_then(|storage| storage.metadata.labels.get(key));
-        own.or_else(|| state.inputs.clusters.get(cluster)?.metadata.labels.get(key)).cloned()
+        let storage_label = storage.and_then(|storage| storage.metadata.labels.get(key));
+        storage_label.or_else(|| state.inputs.clusters.get(cluster)?.metadata.labels.get(key)).cloned()
     };
     // A Storage's own site takes precedence over its agent's. A folder may be on a volume of another cloud than its
     // agent, and then fails together with that cloud.
@@ -332,36 +342,46 @@ fn exclusion(state: &State<'_>, request: &Request, storage: &Storage) -> Option<
         let why = format!("rules share one copy in it, which rule {} keeps at {}", other.rule, other.uri);
         return Some(Rejection::Unfit(why));
     }
-    let mut homes = state.status().homes.iter().filter(|copy| copy.storage == *name);
-    let why = match state.mirror(name) {
-        _ if !request.spec.storages.includes(&storage.metadata) => return Some(Rejection::NotSelected),
-        _ if storage.spec.draining => "it is being drained",
-        _ if is_reserved(state, request, storage) => {
-            "it was registered for one folder or URI, so only a rule that names it with --to uses it"
+    if !request.spec.storages.includes(&storage.metadata) {
+        return Some(Rejection::NotSelected);
+    }
+    let unfit = |why: &str| Some(Rejection::Unfit(why.to_owned()));
+    if storage.spec.draining {
+        return unfit("it is being drained");
+    }
+    if is_reserved(state, request, storage) {
+        return unfit("it was registered for one folder or URI, so only a rule that names it with --to uses it");
+    }
+
+    // Check the copies that the dataset already has in the Storage.
+    let mut copies = state.status().homes.iter().filter(|copy| copy.storage == *name);
+    if copies.any(|copy| state.dataset.has_source_in(copy)) {
+        return unfit("its copy is the dataset's source");
+    }
+    if let Some(former_source) = state.mirrors(name).find(|copy| copy.keeping.is_former_source) {
+        return Some(Rejection::Unfit(format!(
+            "its copy was the source, and may have changes that no version has: save them, and then overwrite it with \
+             `fluvial sync {} {} --wait`",
+            state.dataset.metadata.name,
+            state.options_for(name, state.path_of(former_source))
+        )));
+    }
+    match state.mirror(name) {
+        Some(copy) if copy.keeping.fills_storage => {
+            unfit("its copy takes up all of it, so it can keep no tagged version")
         }
-        _ if homes.any(|copy| state.dataset.has_source_in(copy)) => "its copy is the dataset's source",
-        _ if let Some(former) = state.mirrors(name).find(|copy| copy.keeping.is_former_source) => {
-            return Some(Rejection::Unfit(format!(
-                "its copy was the source, and may have changes that no version has: save them, and then overwrite it with \
-                 `fluvial sync {} {} --wait`",
-                state.dataset.metadata.name,
-                state.options_for(name, state.path_of(former))
-            )));
-        }
-        Some(copy) if copy.keeping.fills_storage => "its copy takes up all of it, so it can keep no tagged version",
-        Some(copy) if let Some(Hold::Conflict(why)) = Hold::of(copy) => return Some(Rejection::Unfit(why)),
+        Some(copy) if let Some(Hold::Conflict(why)) = Hold::of(copy) => Some(Rejection::Unfit(why)),
         None if state.named_path(name).is_none() => {
             // A Storage without a mirror is allowed. Any mirror here was restored to a version, so rules skip it.
             let restored = state.mirrors(name).next()?;
-            return Some(Rejection::Unfit(format!(
+            Some(Rejection::Unfit(format!(
                 "its copy was synced to a named version, and stays at it until you run `fluvial sync {} {} --wait`",
                 state.dataset.metadata.name,
                 state.options_for(name, state.path_of(restored))
-            )));
+            )))
         }
-        _ => return None,
-    };
-    Some(Rejection::Unfit(why.to_owned()))
+        _ => None,
+    }
 }
 
 /// Whether a rule must leave a Storage alone because it is *registered*: the hub created it for a folder or URI in a
@@ -380,20 +400,21 @@ fn is_reserved(state: &State<'_>, request: &Request, storage: &Storage) -> bool 
 fn obstacle(state: &State<'_>, storage: &Storage, has_copy: bool) -> Option<String> {
     let name = &storage.metadata.name;
     let mut conditions = storage.status.iter().flat_map(|status| &status.conditions);
-    let room = storage.spec.capacity_bytes.map(|capacity| capacity.saturating_sub((state.inputs.used_bytes)(name)));
-    let needed = state.status().total_bytes.saturating_add(state.kept_bytes());
+    let free_bytes =
+        storage.spec.capacity_bytes.map(|capacity| capacity.saturating_sub((state.inputs.used_bytes)(name)));
+    let needed_bytes = state.status().total_bytes.saturating_add(state.kept_bytes());
     if let Some(outage) = storage.outage() {
         Some(format!("it is unreachable ({})", outage.message))
     } else if !state.inputs.clusters.get(&storage.spec.cluster).is_some_and(route::is_available) {
         Some(format!("its cluster {} is not connected", storage.spec.cluster))
-    } else if let Some(failed) =
+    } else if let Some(stalled_condition) =
         conditions.find(|condition| condition.kind == STALLED && condition.status == ConditionStatus::True)
     {
-        Some(format!("it cannot be written ({})", failed.message))
+        Some(format!("it cannot be written ({})", stalled_condition.message))
     } else if let Some(task) = state.task(name).filter(|task| is_faulty(task)) {
         Some(explain_failure(state, task))
-    } else if !has_copy && room.is_some_and(|room| room < needed) {
-        Some(format!("it has no room for {}", human_bytes(needed)))
+    } else if !has_copy && free_bytes.is_some_and(|free_bytes| free_bytes < needed_bytes) {
+        Some(format!("it has no room for {}", human_bytes(needed_bytes)))
     } else {
         None
     }

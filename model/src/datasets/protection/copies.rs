@@ -28,55 +28,63 @@ pub(super) struct CopyProgress {
 /// returns the state of each of these copies.
 pub(super) fn plan(state: &mut State<'_>, requests: &[Request], choices: &[Choice]) -> Vec<CopyProgress> {
     // Determine the version that all copies must have, and what each chosen copy lacks.
-    let mut chosen: Vec<String> = choices.iter().flat_map(|choice| choice.storages.clone()).collect();
-    chosen.sort();
-    chosen.dedup();
-    tasks::prune(state, &chosen);
-    let accepted = accepted::update(state, &chosen);
+    let mut chosen_storages: Vec<String> = choices.iter().flat_map(|choice| choice.storages.clone()).collect();
+    chosen_storages.sort();
+    chosen_storages.dedup();
+    tasks::prune(state, &chosen_storages);
+    let accepted_version = accepted::update(state, &chosen_storages);
     update_restore_points(state, requests);
-    let kept = needs::kept_versions(state);
+    let kept_versions = needs::kept_versions(state);
     let protected_since = requests.iter().filter_map(|request| request.created).min();
-    let sync_state = |storage: &String| needs::sync_state(state, storage, accepted.as_ref(), &kept, protected_since);
-    let sync_states: Vec<SyncState> = chosen.iter().map(sync_state).collect();
+    let sync_state = |storage: &String| {
+        needs::sync_state(state, storage, accepted_version.as_ref(), &kept_versions, protected_since)
+    };
+    let sync_states: Vec<SyncState> = chosen_storages.iter().map(sync_state).collect();
 
     // If the sources are ahead of the copies, choose the copies that are synced from the sources.
     let status = state.status();
     let wants_changes = requests.iter().any(Request::follows) || sync_states.contains(&SyncState::AwaitsSources);
-    let is_behind = accepted.as_ref().is_none_or(|version| version.number != status.version && wants_changes);
-    let readers = if is_behind && status.root.is_some() && state.can_read_sources() {
-        needs::readers(state, &chosen, &sync_states, accepted.is_some())
+    let is_behind = accepted_version.as_ref().is_none_or(|version| version.number != status.version && wants_changes);
+    let reader_indexes = if is_behind && status.root.is_some() && state.can_read_sources() {
+        needs::readers(state, &chosen_storages, &sync_states, accepted_version.is_some())
     } else {
         Vec::new()
     };
-    let bytes = accepted.map_or(status.total_bytes, |version| version.bytes);
+    let version_bytes = accepted_version.map_or(status.total_bytes, |version| version.bytes);
 
     // Start each copy's next operation and report its state. `describe` raises the alarm again if it still applies.
     state.protection.alarm = None;
     let mut copies = Vec::new();
-    for (index, (storage, sync_state)) in chosen.iter().zip(sync_states).enumerate() {
-        let choosing = requests.iter().zip(choices).filter(|(_, choice)| choice.storages.contains(storage));
-        let rules: Vec<&Request> = choosing.map(|(request, _)| request).collect();
+    for (index, (storage, sync_state)) in chosen_storages.iter().zip(sync_states).enumerate() {
+        let choices_with_storage = requests.iter().zip(choices).filter(|(_, choice)| choice.storages.contains(storage));
+        let rules: Vec<&Request> = choices_with_storage.map(|(request, _)| request).collect();
         if sync_state == SyncState::Complete {
             needs::note_complete(state, storage);
         } else {
             let present_bytes = state.mirror(storage).map_or(0, |copy| copy.bytes);
-            state.actions.promised.push((storage.clone(), bytes.saturating_sub(present_bytes)));
+            state.actions.promised.push((storage.clone(), version_bytes.saturating_sub(present_bytes)));
         }
-        let need =
-            if readers.contains(&index) { Some(Need::Source) } else { own_need(state, storage, sync_state, &rules) };
+        let need = if reader_indexes.contains(&index) {
+            Some(Need::Source)
+        } else {
+            own_need(state, storage, sync_state, &rules)
+        };
         if let Some(need) = need {
             tasks::start(state, storage, rules.first().map_or("", |rule| &rule.name), need);
         }
         let is_complete = sync_state == SyncState::Complete;
         let is_away = state.is_away(storage);
         let is_routine = is_complete && need != Some(Need::Source);
-        let unmet = match need {
-            _ if is_away => None,
-            _ if !is_routine => Some(describe(state, storage, need)),
-            Some(Need::Verification) => overdue_verification(state, storage, &rules),
-            _ => None,
+        let problem = if is_away {
+            None
+        } else if !is_routine {
+            Some(describe(state, storage, need))
+        } else if need == Some(Need::Verification) {
+            overdue_verification(state, storage, &rules)
+        } else {
+            None
         };
-        copies.push(CopyProgress { storage: storage.clone(), is_complete: is_complete && !is_away, unmet });
+        copies.push(CopyProgress { storage: storage.clone(), is_complete: is_complete && !is_away, unmet: problem });
     }
     copies
 }

@@ -33,34 +33,35 @@ pub(super) fn kept_versions(state: &State<'_>) -> Vec<Version> {
     all.filter(|version| state.is_readable(version)).cloned().collect()
 }
 
-/// Compares the copy in `storage` with the `accepted` and `kept` versions, and returns what the copy needs next.
+/// Compares the copy in `storage` with the accepted and the kept versions, and returns what the copy needs next.
 /// `protected_since` is when the oldest of the dataset's rules was created.
 pub(super) fn sync_state(
     state: &State<'_>,
     storage: &str,
-    accepted: Option<&Version>,
-    kept: &[Version],
+    accepted_version: Option<&Version>,
+    kept_versions: &[Version],
     protected_since: Option<Timestamp>,
 ) -> SyncState {
     let copy = state.mirror(storage);
     let has_failed = state.task(storage).is_some_and(|task| task.failures > 0);
-    let Some(accepted) = accepted else { return SyncState::AwaitsSources };
+    let Some(accepted_version) = accepted_version else { return SyncState::AwaitsSources };
     // A damaged copy is repaired by a verification. If that fails, a sync writes the files again.
     if copy.is_some_and(|copy| copy.state == CopyState::Damaged && copy.claim.conflict.is_none()) && !has_failed {
         return SyncState::Needs(Need::Verification);
     }
 
     // Find the kept versions that the copy lacks.
-    let lacks =
-        |version: &&Version| version.number != accepted.number && !copy.is_some_and(|copy| copy.supplies(version));
-    let mut lacking: Vec<&Version> = kept.iter().filter(lacks).collect();
+    let is_missing = |version: &&Version| {
+        version.number != accepted_version.number && !copy.is_some_and(|copy| copy.supplies(version))
+    };
+    let mut missing_versions: Vec<&Version> = kept_versions.iter().filter(is_missing).collect();
     let is_ahead_of = |version: &Version| copy.is_some_and(|copy| is_ahead(state, copy, version));
     if !can_import(state, storage) {
         // An older agent cannot add an earlier version to a copy's set-aside files. It gets a tagged version only by
         // syncing the mirror to that version, so the tagged versions are synced in order before the accepted one.
-        lacking.retain(|version| !version.tags.is_empty());
-        let on_the_way = lacking.iter().find(|version| !is_ahead_of(version));
-        if !has_failed && let Some(version) = on_the_way {
+        missing_versions.retain(|version| !version.tags.is_empty());
+        let next_tagged_version = missing_versions.iter().find(|version| !is_ahead_of(version));
+        if !has_failed && let Some(version) = next_tagged_version {
             return SyncState::Needs(Need::Version(version.number));
         }
     }
@@ -69,14 +70,14 @@ pub(super) fn sync_state(
     let is_unwatched = |copy: &DatasetCopy| {
         copy.rule.is_empty() && copy.keeping.protected_time.is_none() && Some(copy.verified_time) < protected_since
     };
-    let can_refill = accepted.number == state.status().version && state.can_read_sources();
-    let counts = |copy: &DatasetCopy| copy.outage.is_none() && !(can_refill && is_unwatched(copy));
-    if copy.is_some_and(|copy| counts(copy) && accepted.roots().any(|root| copy.is_ready_with(root))) {
-        lacking.first().map_or(SyncState::Complete, |version| SyncState::Needs(Need::Import(version.number)))
-    } else if is_ahead_of(accepted) {
+    let can_refill = accepted_version.number == state.status().version && state.can_read_sources();
+    let is_trusted = |copy: &DatasetCopy| copy.outage.is_none() && !(can_refill && is_unwatched(copy));
+    if copy.is_some_and(|copy| is_trusted(copy) && accepted_version.roots().any(|root| copy.is_ready_with(root))) {
+        missing_versions.first().map_or(SyncState::Complete, |version| SyncState::Needs(Need::Import(version.number)))
+    } else if is_ahead_of(accepted_version) {
         SyncState::AwaitsSources
     } else {
-        SyncState::Needs(Need::Version(accepted.number))
+        SyncState::Needs(Need::Version(accepted_version.number))
     }
 }
 
@@ -101,18 +102,19 @@ fn is_ahead(state: &State<'_>, copy: &DatasetCopy, target: &Version) -> bool {
     has_later || (has_moved_on && !is_wanted_back)
 }
 
-/// The indexes in `chosen` of the copies that may be synced from the sources now.
+/// The indexes in `chosen_storages` of the copies that may be synced from the sources now.
 ///
 /// Normally this is one copy, and only while no other copy is still catching up with the accepted version. The other
 /// copies then stay complete even if the sync fails.
 pub(super) fn readers(
     state: &State<'_>,
-    chosen: &[String],
+    chosen_storages: &[String],
     sync_states: &[SyncState],
     has_accepted: bool,
 ) -> Vec<usize> {
-    let task = |index: usize| state.task(&chosen[index]);
-    let reachable: Vec<usize> = (0..chosen.len()).filter(|index| !state.is_away(&chosen[*index])).collect();
+    let task = |index: usize| state.task(&chosen_storages[index]);
+    let reachable_indexes: Vec<usize> =
+        (0..chosen_storages.len()).filter(|index| !state.is_away(&chosen_storages[*index])).collect();
     let is_failing = |index: usize| task(index).is_some_and(|task| task.failures > 0);
     let is_reading = |index: &&usize| task(**index).is_some_and(|task| task.reads_source && !tasks::is_faulty(task));
     // If a copy's sync from the sources refused a change as likely damage, the copy stops reading the sources as soon
@@ -122,31 +124,32 @@ pub(super) fn readers(
             && task(*index).is_some_and(alarm::has_refused)
     };
     // A copy that already reads the sources goes on doing so.
-    if let Some(&reader) = reachable.iter().filter(|index| !should_stop_reading(index)).find(is_reading) {
+    if let Some(&reader) = reachable_indexes.iter().filter(|index| !should_stop_reading(index)).find(is_reading) {
         // If a few unreadable files keep the first version from completing, all copies read the sources. Otherwise the
         // other Storages would get nothing.
         let has_bad_files = !has_accepted && task(reader).is_some_and(|task| task.reason == Reason::Incomplete);
-        return if has_bad_files { reachable } else { vec![reader] };
+        return if has_bad_files { reachable_indexes } else { vec![reader] };
     }
     // Wait until the other copies have caught up, unless their operations are failing.
-    if reachable.iter().any(|index| matches!(sync_states[*index], SyncState::Needs(_)) && !is_failing(*index)) {
+    if reachable_indexes.iter().any(|index| matches!(sync_states[*index], SyncState::Needs(_)) && !is_failing(*index)) {
         return Vec::new();
     }
     // A copy whose import of an earlier version keeps failing may still read the sources, so that new versions are not
     // blocked.
-    let is_free =
+    let may_read_sources =
         |index: &usize| !matches!(sync_states[*index], SyncState::Needs(Need::Version(_) | Need::Verification));
     // Among otherwise equal copies, the one that has been protected longest reads the sources. The others were filled
     // from another copy, and a sync from the sources would write all their files again.
-    let protected_since = |index: usize| state.mirror(&chosen[index]).and_then(|copy| copy.keeping.protected_time);
+    let protected_since =
+        |index: usize| state.mirror(&chosen_storages[index]).and_then(|copy| copy.keeping.protected_time);
     let rank = |index: &usize| {
         (
             is_failing(*index),
-            loses_attributes(state, &chosen[*index]),
+            loses_attributes(state, &chosen_storages[*index]),
             protected_since(*index).unwrap_or(Timestamp::MAX),
         )
     };
-    Vec::from_iter(reachable.iter().copied().filter(is_free).min_by_key(rank))
+    Vec::from_iter(reachable_indexes.iter().copied().filter(may_read_sources).min_by_key(rank))
 }
 
 /// Whether a copy in this Storage would lose the content types, metadata and tags of the dataset's objects, because the

@@ -17,8 +17,8 @@ use crate::transfer::Payload;
 /// would remove, and the restore points that would expire.
 pub fn preview(inputs: &Inputs<'_>, rule: &CopyRule, links: &BTreeMap<String, Link>) -> DatasetPlan {
     // Choose the Storages as if the rule were already stored, replacing any rule of the same name.
-    let others = inputs.rules.iter().copied().filter(|other| other.metadata.name != rule.metadata.name);
-    let rules: Vec<&CopyRule> = others.chain([rule]).collect();
+    let other_rules = inputs.rules.iter().copied().filter(|other| other.metadata.name != rule.metadata.name);
+    let rules: Vec<&CopyRule> = other_rules.chain([rule]).collect();
     let inputs = &Inputs { rules: &rules, ..*inputs };
     let mut state = State::new(inputs, inputs.dataset.clone());
     let request = Request::of(rule);
@@ -30,18 +30,18 @@ pub fn preview(inputs: &Inputs<'_>, rule: &CopyRule, links: &BTreeMap<String, Li
 
     // Find the rule's existing copies that no rule would choose any more.
     let name = &request.name;
-    let of_others =
+    let storages_of_other_rules =
         state.protection.rules.iter().filter(|other| other.rule != *name).flat_map(|state| state.storages.clone());
-    let chosen: Vec<String> = of_others.chain(choice.storages.clone()).collect();
+    let chosen_storages: Vec<String> = storages_of_other_rules.chain(choice.storages.clone()).collect();
     let copies = state.dataset.distinct_copies().into_iter();
-    let surplus = copies.filter(|copy| surplus::is_given_up_by(&state, copy, name, &chosen));
+    let surplus_copies = copies.filter(|copy| surplus::is_given_up_by(&state, copy, name, &chosen_storages));
 
     // Recompute when each restore point would expire under the rule's retention time.
     let keep_seconds = request.spec.keep_seconds();
     let points = status.restore_points().filter_map(|version| version.restore_point);
     let expiries: Vec<_> = points.filter_map(|point| RestorePoint { keep_seconds, ..point }.expiry()).collect();
     DatasetPlan {
-        removes: surplus.map(|copy| copy.storage.clone()).collect(),
+        removes: surplus_copies.map(|copy| copy.storage.clone()).collect(),
         restore_points: expiries.len() as u64,
         expiring_restore_points: expiries.iter().filter(|expiry| **expiry <= inputs.now).count() as u64,
         dataset: inputs.dataset.metadata.name.clone(),
@@ -57,25 +57,25 @@ pub fn preview(inputs: &Inputs<'_>, rule: &CopyRule, links: &BTreeMap<String, Li
 fn planned(state: &State<'_>, request: &Request, prices: &Prices<'_>, storage: &Storage) -> PlannedCopy {
     let status = state.status();
     let mirror = state.mirror(&storage.metadata.name);
-    let bytes = if mirror.is_some_and(|copy| status.has_current(copy)) { 0 } else { status.total_bytes };
-    let cost = || {
+    let transfer_bytes = if mirror.is_some_and(|copy| status.has_current(copy)) { 0 } else { status.total_bytes };
+    let transfer_cost = || {
         let sources = route::sources_to_copy(&state.dataset, state.inputs.storages);
         let route = route::choose(&sources, storage, state.inputs.clusters, request.scope(&state.inputs)).ok()?;
         let mut plan = MigratePlan::default();
-        let payload = Payload::of_totals(bytes, status.files);
+        let payload = Payload::of_totals(transfer_bytes, status.files);
         prices.fill(&mut plan, &route, storage, &prices.through_agent(&route, payload, payload), status.files);
         plan.cost
     };
     let kept_bytes = state.kept_bytes();
-    let named = state.named_path(&storage.metadata.name).map(|named| named.uri);
+    let named_uri = state.named_path(&storage.metadata.name).map(|named| named.uri);
     PlannedCopy {
-        uri: named.or_else(|| Some(mirror?.uri.clone())).unwrap_or_default(),
+        uri: named_uri.or_else(|| Some(mirror?.uri.clone())).unwrap_or_default(),
         storage: storage.metadata.name.clone(),
         cloud: prices.sites.of_target(storage, &storage.spec.cluster).cloud,
         exists: mirror.is_some(),
-        bytes,
+        bytes: transfer_bytes,
         kept_bytes,
-        cost: if bytes == 0 { Some(0.0) } else { cost() },
+        cost: if transfer_bytes == 0 { Some(0.0) } else { transfer_cost() },
         cost_per_month: storage
             .spec
             .price_per_gb_month

@@ -17,31 +17,32 @@ const VERIFICATION_VALIDITY: SignedDuration = SignedDuration::from_mins(10);
 pub(super) fn plan(state: &mut State<'_>, is_complete: bool) {
     // A copy is surplus if its Storage is being drained, or if the rule that made it no longer needs it.
     let rules = &state.protection.rules;
-    let chosen: Vec<String> = rules.iter().flat_map(|rule| rule.storages.clone()).collect();
+    let chosen_storages: Vec<String> = rules.iter().flat_map(|rule| rule.storages.clone()).collect();
     let is_surplus = |copy: &&DatasetCopy| {
-        let is_given_up = rules.iter().any(|rule| is_given_up_by(state, copy, &rule.rule, &chosen));
+        let is_given_up = rules.iter().any(|rule| is_given_up_by(state, copy, &rule.rule, &chosen_storages));
         copy.state != CopyState::Removing && (state.is_draining(copy) || is_given_up)
     };
-    let ids: Vec<String> = state.status().homes.iter().filter(is_surplus).map(DatasetCopy::id).collect();
+    let surplus_ids: Vec<String> = state.status().homes.iter().filter(is_surplus).map(DatasetCopy::id).collect();
 
     // Retire each surplus copy that nothing blocks. While the rules are unmet, their most serious problem blocks all.
-    let unmet =
+    let rule_problems =
         rules.iter().filter_map(|rule| Some(Unmet { message: rule.problem.clone()?, needs_user: rule.stalled }));
-    let unmet = unmet.max_by_key(|unmet| unmet.needs_user).unwrap_or_else(|| Unmet::for_now("copying"));
-    for copy in mark(state, &ids) {
-        let blocked = match obstacle(state, &copy) {
+    let worst_problem =
+        rule_problems.max_by_key(|problem| problem.needs_user).unwrap_or_else(|| Unmet::for_now("copying"));
+    for copy in mark(state, &surplus_ids) {
+        let blocker = match obstacle(state, &copy) {
             Some(why) => Some(Unmet::stalled(why)),
-            None if !is_complete => Some(unmet.clone()),
-            None => not_replaced(state, &copy, &chosen),
+            None if !is_complete => Some(worst_problem.clone()),
+            None => not_replaced(state, &copy, &chosen_storages),
         };
-        match blocked {
+        match blocker {
             None => state
                 .status_mut()
                 .homes
                 .iter_mut()
-                .filter(|stored| stored.id() == copy.id())
+                .filter(|stored_copy| stored_copy.id() == copy.id())
                 .for_each(copy_state::retired),
-            Some(unmet) if state.is_draining(&copy) => hold_up_drain(state, unmet),
+            Some(problem) if state.is_draining(&copy) => hold_up_drain(state, problem),
             Some(_) => {}
         }
     }
@@ -52,8 +53,8 @@ pub(super) fn plan(state: &mut State<'_>, is_complete: bool) {
     if status.homes.iter().any(is_leaving)
         && let Some(why) = removal_problem(status)
     {
-        let unmet = Unmet::stalled(format!("its copy has been replaced, and cannot be removed: {why}"));
-        hold_up_drain(state, unmet);
+        let problem = Unmet::stalled(format!("its copy has been replaced, and cannot be removed: {why}"));
+        hold_up_drain(state, problem);
     }
 }
 
@@ -103,14 +104,14 @@ fn obstacle(state: &State<'_>, copy: &DatasetCopy) -> Option<String> {
 
 /// Why the copies in the chosen Storages cannot replace a surplus copy yet; `None` if it may be removed. Starts a
 /// verification of the newest of them if it was not verified recently.
-fn not_replaced(state: &mut State<'_>, copy: &DatasetCopy, chosen: &[String]) -> Option<Unmet> {
+fn not_replaced(state: &mut State<'_>, copy: &DatasetCopy, chosen_storages: &[String]) -> Option<Unmet> {
     let status = state.status();
     let now = state.inputs.now;
-    let staying = || chosen.iter().filter_map(|name| state.mirror(name));
-    let Some(newest) = staying().max_by_key(|copy| copy.keeping.protected_time) else {
+    let staying_copies = || chosen_storages.iter().filter_map(|name| state.mirror(name));
+    let Some(newest_copy) = staying_copies().max_by_key(|copy| copy.keeping.protected_time) else {
         return Some(Unmet::for_now("copying"));
     };
-    if let Err(loss) = last_copy::check_removal(status, copy, newest) {
+    if let Err(loss) = last_copy::check_removal(status, copy, newest_copy) {
         return Some(Unmet::stalled(format!(
             "no other copy has {}, and not all of it can be read here: repair it, or {}",
             kept::label(loss.version),
@@ -125,9 +126,9 @@ fn not_replaced(state: &mut State<'_>, copy: &DatasetCopy, chosen: &[String]) ->
         return Some(Unmet::stalled(why));
     }
     // The replacement must have been verified recently, and after this copy became surplus.
-    let verified = newest.keeping.verified_time.filter(|time| Some(*time) >= copy.keeping.surplus_time);
-    if verified.is_none_or(|time| now.duration_since(time).abs() > VERIFICATION_VALIDITY) {
-        let storage = newest.storage.clone();
+    let verified_time = newest_copy.keeping.verified_time.filter(|time| Some(*time) >= copy.keeping.surplus_time);
+    if verified_time.is_none_or(|time| now.duration_since(time).abs() > VERIFICATION_VALIDITY) {
+        let storage = newest_copy.storage.clone();
         let rule =
             state.protection.rules.iter().find(|rule| rule.storages.contains(&storage)).map(|state| state.rule.clone());
         tasks::start(state, &storage, &rule.unwrap_or_default(), Need::Verification);
@@ -135,11 +136,11 @@ fn not_replaced(state: &mut State<'_>, copy: &DatasetCopy, chosen: &[String]) ->
         return Some(Unmet::for_now(format!("verifying the copy in {storage}{}", failure.unwrap_or_default())));
     }
     // A running pass may be reading the surplus copy, so the removal waits for it.
-    let is_busy = |operation: &&&DataMigrate| {
+    let may_read_copy = |operation: &&&DataMigrate| {
         let is_running = operation.phase() == OperationPhase::Executing;
         is_running && (operation.spec.follow.is_none() || operation.targets().any(|target| target == copy.storage))
     };
-    if let Some(operation) = state.inputs.operations.iter().find(is_busy) {
+    if let Some(operation) = state.inputs.operations.iter().find(may_read_copy) {
         return Some(Unmet::for_now(format!("waiting for {}", operation.metadata.name)));
     }
     if copy.keeping.maintenance.is_some() {

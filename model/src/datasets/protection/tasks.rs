@@ -142,22 +142,27 @@ pub(super) fn collect(state: &mut State<'_>) {
 
 /// Cancels the operations that are stuck, that face an outage, or whose Storage is no longer chosen. Drops the tasks of
 /// Storages that are no longer chosen, unless the Storage is still to be avoided.
-pub(super) fn prune(state: &mut State<'_>, chosen: &[String]) {
+pub(super) fn prune(state: &mut State<'_>, chosen_storages: &[String]) {
     let inputs = state.inputs;
     let version = state.status().version;
     let mut tasks = std::mem::take(&mut state.protection.tasks);
     for task in tasks.iter_mut().filter(|task| task.running) {
-        let Some(running) = operation(state, task).filter(|operation| !operation.spec.common.cancel) else { continue };
-        let problem = running.operation_status().and_then(|status| status.problem.as_deref());
-        let overdue =
+        let Some(running_operation) = operation(state, task).filter(|operation| !operation.spec.common.cancel) else {
+            continue;
+        };
+        let problem = running_operation.operation_status().and_then(|status| status.problem.as_deref());
+        let overdue_problem =
             problem.filter(|problem| problem.since.checked_add(PATIENCE).is_ok_and(|time| state.has_passed(time)));
         let outage = inputs.storages.get(&task.storage).and_then(|storage| storage.outage());
         let source_outage = if task.reads_source { state.status().source_outage.as_deref() } else { None };
-        let (reason, message) = match (outage.or(source_outage), overdue) {
-            _ if !chosen.contains(&task.storage) => (Reason::Cancelled, "the Storage is no longer chosen"),
-            (Some(outage), _) => (Reason::Unreachable, outage.message.as_str()),
-            (None, Some(problem)) => (problem.reason.clone(), problem.message.as_str()),
-            (None, None) => continue,
+        let (reason, message) = if !chosen_storages.contains(&task.storage) {
+            (Reason::Cancelled, "the Storage is no longer chosen")
+        } else if let Some(outage) = outage.or(source_outage) {
+            (Reason::Unreachable, outage.message.as_str())
+        } else if let Some(problem) = overdue_problem {
+            (problem.reason.clone(), problem.message.as_str())
+        } else {
+            continue;
         };
         fail(task, reason, message, version, inputs.now);
         state.actions.cancel.push(task.operation.clone());
@@ -165,7 +170,7 @@ pub(super) fn prune(state: &mut State<'_>, chosen: &[String]) {
     tasks.retain(|task| {
         let avoided_until = task.retry_time.and_then(|time| time.checked_add(AVOIDANCE).ok());
         task.running
-            || chosen.contains(&task.storage)
+            || chosen_storages.contains(&task.storage)
             || (is_faulty(task) && avoided_until.is_some_and(|time| !state.has_passed(time)))
     });
     state.protection.tasks = tasks;
@@ -260,11 +265,11 @@ fn new_operation(state: &State<'_>, storage: &str, rule: &str, need: Need, urgen
             spec.keep_foreign = false;
         }
     }
-    if let Some(rule) = state.inputs.rules.iter().find(|known| known.metadata.name == rule) {
+    if let Some(rule) = state.inputs.rules.iter().find(|stored_rule| stored_rule.metadata.name == rule) {
         apply_options(&rule.spec, state.inputs.storages.get(storage), &mut spec);
     }
-    let unique = short_hash(&format!("{} {storage} {}", meta.uid, state.inputs.now), 8);
-    let name = format!("{:.40}-{}-{unique}", meta.name, if rule.is_empty() { "drain" } else { "protect" });
+    let name_suffix = short_hash(&format!("{} {storage} {}", meta.uid, state.inputs.now), 8);
+    let name = format!("{:.40}-{}-{name_suffix}", meta.name, if rule.is_empty() { "drain" } else { "protect" });
     let mut operation = DataMigrate::new(&meta.namespace, &name, spec);
     operation.metadata.annotations.insert(FOR_RULE.to_owned(), rule.to_owned());
     if matches!(need, Need::Import(_)) {

@@ -64,53 +64,53 @@ pub fn limit(inputs: &Inputs<'_>, plan: &mut Plan) -> Shares {
     let mut assignments: Vec<_> = std::mem::take(&mut plan.assignments).into_iter().collect();
     let mut caches = BTreeMap::new();
     for (cluster, WorkById(work)) in &mut assignments {
-        match work {
-            Work::Cache(work) if work.external.is_none() && !work.served_by_fluid => {
-                _ = caches.insert(cluster.clone(), work)
-            }
-            _ => {}
+        if let Work::Cache(work) = work
+            && work.external.is_none()
+            && !work.served_by_fluid
+        {
+            caches.insert(cluster.clone(), work);
         }
     }
 
     // Release the shares of the caches that have ended, then resize the others one by one.
-    let ended = inputs.previous.iter().filter(|(cluster, _)| !caches.contains_key(*cluster));
-    let mut reserved = inputs.reserved.saturating_sub(ended.map(|(_, share)| share.bytes).sum());
+    let ended_shares = inputs.previous.iter().filter(|(cluster, _)| !caches.contains_key(*cluster));
+    let mut reserved_bytes = inputs.reserved.saturating_sub(ended_shares.map(|(_, share)| share.bytes).sum());
     let mut shares = Shares::new();
     for (cluster, work) in caches {
         let mut share = inputs.previous.get(&cluster).cloned().unwrap_or_default();
-        let others = reserved.saturating_sub(share.bytes);
-        if let Err(needed) = resize(inputs, &plan.status, &cluster, work, others, &mut share) {
-            let needed = human_bytes(needed);
+        let other_shares_bytes = reserved_bytes.saturating_sub(share.bytes);
+        if let Err(needed_bytes) = resize(inputs, &plan.status, &cluster, work, other_shares_bytes, &mut share) {
+            let needed_size = human_bytes(needed_bytes);
             let limit = inputs.limit.describe("cacheBytes");
             let message = format!(
-                "OverQuota: there is no room for {needed}, as {limit}: remove other Placements or mounts, or have the \
-                 quota raised"
+                "OverQuota: there is no room for {needed_size}, as {limit}: remove other Placements or mounts, or \
+                 have the quota raised"
             );
             let location = plan.cache_locations.iter_mut().find(|location| location.spec.cluster == cluster);
             refuse(work, location.and_then(|location| location.status.as_mut()), &message);
         }
-        reserved = others.saturating_add(share.bytes);
+        reserved_bytes = other_shares_bytes.saturating_add(share.bytes);
         shares.insert(cluster, share);
     }
     plan.assignments = assignments.into_iter().collect();
     shares
 }
 
-/// Updates a cache's share and the byte limit in its assignment. `others` is the sum of all other shares. The error is
-/// the size of the placed data, if that does not fit into the quota.
+/// Updates a cache's share and the byte limit in its assignment. `other_shares_bytes` is the sum of all other shares.
+/// The error is the size of the placed data, if that does not fit into the quota.
 fn resize(
     inputs: &Inputs<'_>,
     status: &DatasetStatus,
     cluster: &str,
     work: &mut CacheWork,
-    others: u64,
+    other_shares_bytes: u64,
     share: &mut Share,
 ) -> Result<(), u64> {
     let report = inputs.reports.get(cluster).copied();
-    // Add up the size of all assigned versions (`total_bytes`), and of the part that is prefetched (`needed`).
+    // Add up the size of all assigned versions (`total_bytes`), and of the part that is prefetched (`needed_bytes`).
     let size = |root: &str| status.version_of(root).map_or(status.total_bytes, |version| version.bytes);
     let mut total_bytes = size(&work.root);
-    let mut needed = match (work.on_demand, work.paths.is_empty()) {
+    let mut needed_bytes = match (work.on_demand, work.paths.is_empty()) {
         (true, _) => 0,
         (false, true) => total_bytes,
         // The size of selected paths is unknown before the agent's first report, so they are fetched until a report
@@ -120,26 +120,26 @@ fn resize(
     let mut has_readers = work.on_demand || work.own || inputs.mounted.contains(cluster);
     for version in work.versions.iter().filter(|version| version.root != work.root) {
         total_bytes += size(&version.root);
-        needed += if version.on_demand { 0 } else { size(&version.root) };
+        needed_bytes += if version.on_demand { 0 } else { size(&version.root) };
         has_readers |= version.on_demand;
     }
 
     // A cache never loses bytes that it was already granted. Prefetching gets all that it needs or nothing more, while
     // on-demand readers take whatever is available.
-    let available = inputs.limit.bytes.saturating_sub(others).max(share.bytes);
-    let for_placements = if needed <= available { needed } else { share.bytes };
-    let for_readers = if has_readers {
+    let available_bytes = inputs.limit.bytes.saturating_sub(other_shares_bytes).max(share.bytes);
+    let placement_bytes = if needed_bytes <= available_bytes { needed_bytes } else { share.bytes };
+    let reader_bytes = if has_readers {
         work.quota_bytes.unwrap_or(total_bytes)
     } else {
         report.map_or(0, fullest_node_bytes).min(share.bytes)
     };
-    let wanted = for_placements.max(for_readers).min(total_bytes);
-    share.bytes = wanted.min(available);
-    share.is_short = wanted.max(needed) > available;
+    let wanted_bytes = placement_bytes.max(reader_bytes).min(total_bytes);
+    share.bytes = wanted_bytes.min(available_bytes);
+    share.is_short = wanted_bytes.max(needed_bytes) > available_bytes;
     if share.bytes < total_bytes {
         work.quota_bytes = Some(share.bytes);
     }
-    if needed <= available { Ok(()) } else { Err(needed) }
+    if needed_bytes <= available_bytes { Ok(()) } else { Err(needed_bytes) }
 }
 
 /// The size in bytes of the paths that the cache prefetches, if its agent has reported it for this version and these

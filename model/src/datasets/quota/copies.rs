@@ -40,24 +40,31 @@ pub struct Request {
 /// A request that fits only if other operations leave their reservations unused is neither granted nor refused, so its
 /// agent waits.
 pub fn allow(usage: &Usage<'_>, request: Request) -> Allowance {
-    let Request { before, after, is_listed, keeps_versions } = request;
+    let Request { before: bytes_before, after: bytes_after, is_listed, keeps_versions } = request;
     // If a namespace is over its quota and the replaced files stay for kept versions, the excess is deducted from the
     // copy's allowance. Otherwise the namespace could grow for ever by tagging and rewriting its files.
-    let excess = if keeps_versions { usage.stored.saturating_sub(usage.limit.bytes) } else { 0 };
-    let credited = before.saturating_sub(excess);
-    let growth = after.saturating_sub(credited);
-    let free = usage.limit.bytes.saturating_sub(usage.stored);
-    if let Some(spare) = free.saturating_sub(usage.reserved).checked_sub(growth) {
+    let excess_bytes = if keeps_versions { usage.stored.saturating_sub(usage.limit.bytes) } else { 0 };
+    let credited_bytes = bytes_before.saturating_sub(excess_bytes);
+    let growth = bytes_after.saturating_sub(credited_bytes);
+    let free_bytes = usage.limit.bytes.saturating_sub(usage.stored);
+    if let Some(spare_bytes) = free_bytes.saturating_sub(usage.reserved).checked_sub(growth) {
         // The request fits. Add headroom for growth, but at most an eighth of the quota that would be left.
-        let reserved = growth + (after / 8).max(HEADROOM).min(spare / 8);
-        return Allowance { bytes: credited.saturating_add(reserved), reserved, refusal: None };
+        let reserved_bytes = growth + (bytes_after / 8).max(HEADROOM).min(spare_bytes / 8);
+        return Allowance {
+            bytes: credited_bytes.saturating_add(reserved_bytes),
+            reserved: reserved_bytes,
+            refusal: None,
+        };
     }
-    let refusal = (is_listed && growth > free).then(|| {
+    let refusal = (is_listed && growth > free_bytes).then(|| {
         let limit = usage.limit.describe("storageBytes");
-        let stored = human_bytes(usage.stored);
-        format!("{limit}, and {stored} are in use: remove copies or tags (`fluvial dataset remove-copy`, `fluvial dataset untag`), or have the quota raised")
+        let stored_size = human_bytes(usage.stored);
+        format!(
+            "{limit}, and {stored_size} are in use: remove copies or tags (`fluvial dataset remove-copy`, \
+             `fluvial dataset untag`), or have the quota raised"
+        )
     });
-    Allowance { bytes: credited, reserved: 0, refusal }
+    Allowance { bytes: credited_bytes, reserved: 0, refusal }
 }
 
 #[cfg(test)]

@@ -33,45 +33,50 @@ const MAX_REQUEST_BYTES: usize = 128;
 pub(crate) fn plan<'a>(inputs: &Inputs<'a>, routes: &Routes<'_>, pins: &Pins<'a>, next: &mut Plan) {
     let dataset = &routes.dataset;
     let sources = route::sources(dataset, inputs.storages);
-    for (cluster, mut desired) in desired_caches::collect(inputs, routes, pins, next) {
+    for (cluster, mut desired_cache) in desired_caches::collect(inputs, routes, pins, next) {
         let cluster_object = inputs.clusters.get(&cluster);
         // Pods on Kubernetes read through PersistentVolumeClaims instead of DatasetMounts.
         let has_claims = cluster_object.is_some_and(|cluster| !mountable::can_mount(cluster));
-        let lost_tags = if has_claims { notices::settle_tags(&next.status, &mut desired) } else { Vec::new() };
-        let notices = if has_claims
-            && cluster_object.is_some_and(|cluster| features::supports(cluster, features::RELEASED_CACHES))
-        {
-            notices::collect(&next.status, pins, &cluster, &desired)
+        let lost_tags = if has_claims { notices::settle_tags(&next.status, &mut desired_cache) } else { Vec::new() };
+        let shows_notices =
+            has_claims && cluster_object.is_some_and(|cluster| features::supports(cluster, features::RELEASED_CACHES));
+        let notices = if shows_notices {
+            notices::collect(&next.status, pins, &cluster, &desired_cache)
         } else {
             Default::default()
         };
         // Find the version to serve as the current one. If the cluster cannot get the current version, an older one is
         // substituted. A cache that merely pins the current version ignores both a substitute and a failed lookup.
-        let needs_current = desired.follows || desired.versions.contains_key(&next.status.version);
-        let objects = if needs_current { objects_version(next, &cluster) } else { None };
-        let lookup =
-            if needs_current && objects.is_none() { followed::find(inputs, routes, &sources, &cluster) } else { None };
-        let (followed, failure) = match lookup {
-            Some(Ok(followed)) if desired.follows || followed.outdated.is_none() => {
+        let needs_current = desired_cache.follows || desired_cache.versions.contains_key(&next.status.version);
+        let objects_work = if needs_current { objects_version(next, &cluster) } else { None };
+        let followed_lookup = if needs_current && objects_work.is_none() {
+            followed::find(inputs, routes, &sources, &cluster)
+        } else {
+            None
+        };
+        let (followed, failure) = match followed_lookup {
+            Some(Ok(followed)) if desired_cache.follows || followed.outdated.is_none() => {
                 let failure = followed.outdated.clone();
                 (Some(followed), failure)
             }
-            Some(Err(why)) if desired.follows => (None, Some(why)),
+            Some(Err(why)) if desired_cache.follows => (None, Some(why)),
             _ => (None, None),
         };
         // Build the assignment and those of its relays. The route of the main version is first in `used_routes`.
-        let pinned = desired.versions.keys().rev().filter_map(|number| pins.route(&cluster, *number));
-        let used_routes: Vec<&Route> = followed.iter().map(|followed| &followed.route).chain(pinned).collect();
+        let pinned_routes = desired_cache.versions.keys().rev().filter_map(|number| pins.route(&cluster, *number));
+        let used_routes: Vec<&Route> = followed.iter().map(|followed| &followed.route).chain(pinned_routes).collect();
         next.assignments.extend(used_routes.iter().filter_map(|route| route.serving.clone()));
-        let main = objects.or_else(|| followed.as_ref().map(followed_version)).or_else(|| newest_pin(&desired));
-        let work = main.map(|main| {
+        let main_work =
+            objects_work.or_else(|| followed.as_ref().map(followed_version)).or_else(|| newest_pin(&desired_cache));
+        let work = main_work.map(|main_work| {
             let probes = used_routes.iter().filter_map(|route| route.probe.clone()).collect();
             let outdated = notice(inputs, &cluster, failure.clone());
-            cache_work(inputs, next, &cluster, &desired, CacheWork { probes, outdated, notices, ..main })
+            cache_work(inputs, next, &cluster, &desired_cache, CacheWork { probes, outdated, notices, ..main_work })
         });
 
         // Build the status from the agent's report, and describe the route of each version.
-        let mut status = work.as_ref().map_or_else(pending, |work| location_status(inputs, &cluster, &desired, work));
+        let mut status =
+            work.as_ref().map_or_else(pending, |work| location_status(inputs, &cluster, &desired_cache, work));
         if work.as_ref().is_some_and(|work| work.external.is_none() && !work.served_by_fluid) {
             (status.route, status.relay) =
                 explain_route(used_routes.first().copied(), &mut status.phase, &mut status.message);
@@ -86,23 +91,26 @@ pub(crate) fn plan<'a>(inputs: &Inputs<'a>, routes: &Routes<'_>, pins: &Pins<'a>
         } else if let Some(why) = failure {
             CachePhase::Failed.as_str().clone_into(&mut status.phase);
             status.message = why;
-        } else if let (None, Some(refused)) = (&work, desired.refused.first()) {
+        } else if let (None, Some(refused)) = (&work, desired_cache.refused.first()) {
             status.phase = refused.phase.clone();
             status.message = refused.message.clone();
         }
-        if let Some(work) = work.as_ref().filter(|work| status.message.is_empty() && !work.read_only_reason.is_empty())
+        if status.message.is_empty()
+            && let Some(work) = &work
+            && !work.read_only_reason.is_empty()
         {
             status.message = format!("pods can read the dataset, but not write: {}", work.read_only_reason);
         }
         // The notice under the empty key concerns the cache as a whole.
-        if let Some(notice) = work.as_ref().and_then(|work| work.notices.get("")).filter(|_| status.message.is_empty())
+        if status.message.is_empty()
+            && let Some(notice) = work.as_ref().and_then(|work| work.notices.get(""))
         {
             status.message.clone_from(&notice.message);
         }
 
         // Complete the status, and add the CacheLocation and the assignment to the plan.
         status.claim_problems = lost_tags;
-        status.versions.extend(desired.refused);
+        status.versions.extend(desired_cache.refused);
         status.verification = verification(inputs, &cluster, work.as_ref()).map(Box::new);
         let meta = &dataset.metadata;
         let spec = CacheLocationSpec { dataset: meta.name.clone(), cluster: cluster.clone() };
@@ -121,8 +129,8 @@ fn explain_route(route: Option<&Route>, phase: &mut String, message: &mut String
     if let Some(obstacle) = &route.obstacle
         && !matches!(CachePhase::parse(phase), Some(CachePhase::Ready | CachePhase::Partial))
     {
-        let shown = if route.is_broken { CachePhase::Failed.as_str() } else { PENDING };
-        shown.clone_into(phase);
+        let shown_phase = if route.is_broken { CachePhase::Failed.as_str() } else { PENDING };
+        shown_phase.clone_into(phase);
         message.clone_from(obstacle);
     }
     (route.description.clone(), route.relayed.as_ref().map(|relayed| relayed.relay.cluster.clone()).unwrap_or_default())
@@ -166,24 +174,25 @@ fn newest_pin(desired: &DesiredCache<'_>) -> Option<CacheWork> {
     Some(CacheWork { root, sources, relayed, sources_may_change, fallbacks, only_pinned: true, ..CacheWork::default() })
 }
 
-/// Fills in the remaining fields of the cache assignment `main`, which has its root and sources already.
+/// Fills in the remaining fields of the cache assignment `main_work`, which has its root and sources already.
 fn cache_work(
     inputs: &Inputs<'_>,
     next: &Plan,
     cluster: &str,
     desired: &DesiredCache<'_>,
-    mut main: CacheWork,
+    mut main_work: CacheWork,
 ) -> CacheWork {
     // Decide which paths are prefetched: `None` means none, and an empty list means all.
-    let mut placements = if main.only_pinned { Vec::new() } else { desired.placements.clone() };
+    let mut placements = if main_work.only_pinned { Vec::new() } else { desired.placements.clone() };
     // A Placement that pins the main version also decides what is prefetched of that version.
-    for version in desired.versions.values().rev().filter(|version| version.pin.root == main.root) {
+    for version in desired.versions.values().rev().filter(|version| version.pin.root == main_work.root) {
         placements.extend(&version.placements);
     }
-    let versions = pinned_versions(desired, &main);
-    let is_last_copy = desired.versions.values().any(|version| version.is_last_copy && version.pin.root == main.root);
-    let paths = if is_last_copy { Some(Vec::new()) } else { placed_paths(&placements) };
-    let is_placed = paths.is_some() || versions.iter().any(|version| !version.on_demand);
+    let versions = pinned_versions(desired, &main_work);
+    let is_last_copy =
+        desired.versions.values().any(|version| version.is_last_copy && version.pin.root == main_work.root);
+    let prefetched_paths = if is_last_copy { Some(Vec::new()) } else { placed_paths(&placements) };
+    let is_placed = prefetched_paths.is_some() || versions.iter().any(|version| !version.on_demand);
 
     // Note the external engine, unless its mount merely serves as the source of the native cache.
     let engine = runtimes::assigned(next, cluster);
@@ -196,27 +205,28 @@ fn cache_work(
         if is_placed || external.is_some() { Limits::default() } else { desired.limits.clone() };
     // Pods get write targets only if this cluster can write to them. Otherwise the volume is read-only, with a reason.
     let targets = writes::volume_write_targets(inputs.dataset, &next.status, engine.map(|(work, _)| work));
-    let reach = write_reach::find(inputs, &next.status, cluster, &targets.endpoints, &main);
-    main.probes.extend(reach.probe);
-    let unreached = if reach.is_cut_off { &targets.endpoints[..] } else { &[] };
-    let refusal = writes::refusal_in(cluster, &targets.endpoints, unreached);
+    let reach = write_reach::find(inputs, &next.status, cluster, &targets.endpoints, &main_work);
+    main_work.probes.extend(reach.probe);
+    let unreached_targets = if reach.is_cut_off { &targets.endpoints[..] } else { &[] };
+    let refusal = writes::refusal_in(cluster, &targets.endpoints, unreached_targets);
     let WriteTargets { endpoints: write_targets, read_only_paths } =
         if refusal.is_some() { WriteTargets::default() } else { targets };
     // A writable dataset that is only relayed to this cluster cannot be written from it either.
     let has_pods = inputs.clusters.get(cluster).is_some_and(|cluster| !mountable::can_mount(cluster));
     let is_writable = writes::access(&inputs.dataset.spec.access_modes) != writes::WriteAccess::None;
     let refusal = refusal.or_else(|| {
-        (is_writable && write_targets.is_empty() && main.relayed.is_some())
+        (is_writable && write_targets.is_empty() && main_work.relayed.is_some())
             .then(|| format!("the dataset is relayed from another cluster; {}", writes::ADVICE))
     });
 
     // Only a cache that takes writes itself is asked to pause them for a cutover.
-    let hold = if engine.is_none() && !write_targets.is_empty() { next.status.write_hold.as_ref() } else { None };
+    let write_hold = if engine.is_none() && !write_targets.is_empty() { next.status.write_hold.as_ref() } else { None };
     // Unreadable source files are reported only to the cluster that has registered the Dataset.
     let is_own_cluster = registration::cluster_of(inputs.dataset) == Some(cluster);
     let shows_owners =
         inputs.clusters.get(cluster).is_some_and(|cluster| features::supports(cluster, features::VOLUME_OWNERS));
-    let unreadable = next.status.report.as_ref().filter(|report| shows_owners && is_own_cluster && report.failed > 0);
+    let failure_report =
+        next.status.report.as_ref().filter(|report| shows_owners && is_own_cluster && report.failed > 0);
     CacheWork {
         dataset: key(inputs.dataset),
         verification: requested_verification(inputs)
@@ -224,13 +234,13 @@ fn cache_work(
             .cloned()
             .unwrap_or_default(),
         versions,
-        released: desired.is_released && !main.only_pinned,
-        on_demand: paths.is_none(),
-        paths: paths.unwrap_or_default(),
+        released: desired.is_released && !main_work.only_pinned,
+        on_demand: prefetched_paths.is_none(),
+        paths: prefetched_paths.unwrap_or_default(),
         pinned: placements.iter().any(|placement| placement.spec.pinned),
         own: is_own_cluster,
         owner: if shows_owners { owner(inputs) } else { None },
-        unreadable: unreadable.map(Summary::line).unwrap_or_default(),
+        unreadable: failure_report.map(Summary::line).unwrap_or_default(),
         served_by_fluid: !is_placed && registration::is_served_by_fluid(inputs.dataset, cluster),
         replicas,
         worker_nodes,
@@ -240,21 +250,21 @@ fn cache_work(
         write_targets,
         read_only_reason: if has_pods { notice(inputs, cluster, refusal) } else { String::new() },
         read_only_paths,
-        hold: hold.map(|hold| hold.id.clone()),
-        ..main
+        hold: write_hold.map(|hold| hold.id.clone()),
+        ..main_work
     }
 }
 
-/// The pinned versions that the cache assignment `main` lists, newest first.
-fn pinned_versions(desired: &DesiredCache<'_>, main: &CacheWork) -> Vec<PinnedVersion> {
+/// The pinned versions that the cache assignment `main_work` lists, newest first.
+fn pinned_versions(desired: &DesiredCache<'_>, main_work: &CacheWork) -> Vec<PinnedVersion> {
     let mut versions = Vec::new();
     for version in desired.versions.values().rev() {
         let DesiredVersion { pin, references, is_mounted_by_alias, .. } = version;
-        if pin.root == main.root {
+        if pin.root == main_work.root {
             // A pin that adds no references or sources to the cache of the current version, as for most jobs, is left
             // out so that the assignment does not change.
-            let has_same_route = pin.sources == main.sources && pin.relayed == main.relayed;
-            if !main.only_pinned && has_same_route && references.is_empty() && !is_mounted_by_alias {
+            let has_same_route = pin.sources == main_work.sources && pin.relayed == main_work.relayed;
+            if !main_work.only_pinned && has_same_route && references.is_empty() && !is_mounted_by_alias {
                 continue;
             }
         }
@@ -329,10 +339,10 @@ fn location_status(
     desired: &DesiredCache<'_>,
     work: &CacheWork,
 ) -> CacheLocationStatus {
-    let stored = inputs.reports.get(&(cluster.to_owned(), work.dataset.cache_id()));
-    let reported =
-        if let Some(Report::Cache(reported)) = stored.map(|stored| &stored.report) { Some(reported) } else { None };
-    let has_other_paths = reported.is_some_and(|reported| reported.describes_other_paths(&work.paths_digest()));
+    let stored_report = inputs.reports.get(&(cluster.to_owned(), work.dataset.cache_id()));
+    let cache_report =
+        if let Some(Report::Cache(report)) = stored_report.map(|stored| &stored.report) { Some(report) } else { None };
+    let has_other_paths = cache_report.is_some_and(|report| report.describes_other_paths(&work.paths_digest()));
     let status_from = |report: Option<&CacheReport>, root: &str, on_demand: bool| {
         let Some(report) = report else { return pending() };
         let mut status = cache_status(report, inputs.now);
@@ -346,8 +356,9 @@ fn location_status(
     let status_of_version = |version @ DesiredVersion { pin, placements, .. }: &DesiredVersion<'_>| {
         // An external engine reports figures for its whole cache, and not for each version.
         let placeholder = CacheReport { phase: CachePhase::OnDemand, ..CacheReport::default() };
-        let report =
-            reported.and_then(|all| if work.external.is_some() { Some(&placeholder) } else { all.of_root(&pin.root) });
+        let report = cache_report.and_then(|whole_report| {
+            if work.external.is_some() { Some(&placeholder) } else { whole_report.of_root(&pin.root) }
+        });
         VersionCacheStatus {
             version: Some(pin.number),
             root: Some(pin.root.clone()),
@@ -355,7 +366,7 @@ fn location_status(
             ..version_status(&status_from(report, &pin.root, version.paths().is_none()))
         }
     };
-    let mut status = status_from(reported, &work.root, work.on_demand);
+    let mut status = status_from(cache_report, &work.root, work.on_demand);
     status.versions = desired.versions.values().map(status_of_version).collect();
     // While the cache fills, the paths are left out, because a long list would be stored again with each progress
     // report.

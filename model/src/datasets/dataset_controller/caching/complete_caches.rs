@@ -57,7 +57,7 @@ pub(crate) fn find_last_copies(inputs: &Inputs<'_>, routes: &Routes<'_>, next: &
 /// The sources may have changed since they were listed, and the cache would then be the last copy.
 pub(crate) fn confirm_sources(inputs: &Inputs<'_>, routes: &Routes<'_>, next: &mut Plan) {
     let status = &mut next.status;
-    let placed = Placed { current: status.version, pinned: &status.placed_versions };
+    let placed_versions = Placed { current: status.version, pinned: &status.placed_versions };
     for version in &mut status.versions {
         // A scan is needed for a tagged, cached version that no Placement keeps whole and no copy has.
         let is_at_stake = version.in_use && !version.tags.is_empty() && !version.cached_in.is_empty();
@@ -65,7 +65,8 @@ pub(crate) fn confirm_sources(inputs: &Inputs<'_>, routes: &Routes<'_>, next: &m
             let holders = version.root.parse().map(|root| reads::sources(&routes.dataset, inputs.storages, root));
             holders.is_ok_and(|holders| holders.iter().any(|holder| holder.root.is_some()))
         };
-        let is_placed = || version.cached_in.iter().any(|cluster| placed.has_whole(inputs, version.number, cluster));
+        let is_placed =
+            || version.cached_in.iter().any(|cluster| placed_versions.has_whole(inputs, version.number, cluster));
         if is_at_stake && !version.only_cached && !is_placed() && !has_copy() {
             version.awaited_scan.get_or_insert_with(|| status.scan.request());
         } else {
@@ -82,21 +83,21 @@ pub(crate) fn awaits_scan(status: &DatasetStatus, version: &Version) -> bool {
 
 /// Updates each version's list of the clusters that have all of it cached. The assignments must be final.
 pub(crate) fn record(inputs: &Inputs<'_>, routes: &Routes<'_>, next: &mut Plan) {
-    let can_be_read = |cluster: &str| {
+    let can_serve_as_source = |cluster: &str| {
         inputs.clusters.get(cluster).is_some_and(|cluster| features::supports(cluster, features::CACHE_SOURCES))
     };
     for version in &mut next.status.versions {
-        let complete = routes.complete_caches(version);
-        if version.cached_in.is_empty() && complete.is_empty() {
+        let complete_clusters = routes.complete_caches(version);
+        if version.cached_in.is_empty() && complete_clusters.is_empty() {
             continue;
         }
         let assigned_clusters = next.assignments.iter().filter_map(|(cluster, WorkById(work))| match work {
-            Work::Cache(work) if keeps_all(work, version) && can_be_read(cluster) => Some(cluster.as_str()),
+            Work::Cache(work) if keeps_all(work, version) && can_serve_as_source(cluster) => Some(cluster.as_str()),
             _ => None,
         });
         let assigned_clusters: BTreeSet<&str> = assigned_clusters.collect();
         version.cached_in.retain(|cluster| assigned_clusters.contains(cluster.as_str()));
-        for cluster in complete.iter().filter(|cluster| assigned_clusters.contains(**cluster)) {
+        for cluster in complete_clusters.iter().filter(|cluster| assigned_clusters.contains(**cluster)) {
             if version.cached_in.len() < MAX_RECORDED && !version.cached_in.iter().any(|recorded| recorded == cluster) {
                 version.cached_in.push((*cluster).to_owned());
             }

@@ -76,15 +76,15 @@ pub(crate) fn collect<'a>(
     pins: &Pins<'a>,
     next: &Plan,
 ) -> BTreeMap<String, DesiredCache<'a>> {
-    let mut desired: BTreeMap<String, DesiredCache<'a>> = BTreeMap::new();
+    let mut caches: BTreeMap<String, DesiredCache<'a>> = BTreeMap::new();
     for engine in &next.status.engines {
-        desired.entry(engine.cluster.clone()).or_default().follows = true;
+        caches.entry(engine.cluster.clone()).or_default().follows = true;
     }
     // Add the mounts. A writable mount needs a cache only if all sources are buckets, because it reads folders
     // directly.
     let has_only_buckets = writes::has_only_buckets(inputs.dataset);
     for mount in mountable::live(inputs).filter(|mount| has_only_buckets || !writes::wants_to_write(inputs, mount)) {
-        let cache = desired.entry(mount.spec.cluster.clone());
+        let cache = caches.entry(mount.spec.cluster.clone());
         match pins.mounts.get(mount.metadata.name.as_str()) {
             None => cache.or_default().follows = true,
             Some(Ok(pin)) => {
@@ -96,9 +96,9 @@ pub(crate) fn collect<'a>(
     // A Kubernetes cluster that has registered the Dataset with a runtime caches it, within that runtime's limits.
     if let Some(cluster) = registration::cluster_of(inputs.dataset)
         && !inputs.dataset.spec.runtimes.is_empty()
-        && inputs.clusters.get(cluster).is_some_and(|known| known.state() != ClusterState::Leaving)
+        && inputs.clusters.get(cluster).is_some_and(|member| member.state() != ClusterState::Leaving)
     {
-        let cache = desired.entry(cluster.to_owned()).or_default();
+        let cache = caches.entry(cluster.to_owned()).or_default();
         cache.follows = true;
         cache.limits = Limits::of(&inputs.dataset.spec);
     }
@@ -106,33 +106,33 @@ pub(crate) fn collect<'a>(
     // Add the Placements of the current version, then the Placements and jobs that name a version.
     for (placement, decision) in inputs.placements.iter().filter(|(placement, _)| placement.spec.version.is_empty()) {
         for cluster in &decision.clusters {
-            let cache = desired.entry(cluster.clone()).or_default();
+            let cache = caches.entry(cluster.clone()).or_default();
             cache.follows = true;
             cache.placements.push(placement);
         }
     }
-    add_pinned_placements(inputs, pins, next, &mut desired);
+    add_pinned_placements(inputs, pins, next, &mut caches);
     for (cluster, pin) in &pins.jobs {
-        desired.entry((*cluster).to_owned()).or_default().version(pin).references.insert(pin.number.to_string());
+        caches.entry((*cluster).to_owned()).or_default().version(pin).references.insert(pin.number.to_string());
     }
     // Add the versions that pods may still be using. This must run after the mounts, Placements and jobs were added, so
     // that a version counts as released only if none of them asks for it.
     for (cluster, pin) in &pins.claimed {
-        let version = desired.entry((*cluster).to_owned()).or_default().kept_version(pin);
+        let version = caches.entry((*cluster).to_owned()).or_default().kept_version(pin);
         if version.references.insert(pin.number.to_string()) {
             version.is_released = true;
         }
     }
     for (cluster, pin) in &pins.last_copies {
-        desired.entry(cluster.clone()).or_default().kept_version(pin).is_last_copy = true;
+        caches.entry(cluster.clone()).or_default().kept_version(pin).is_last_copy = true;
     }
     // Pods that may still use the current version keep it cached, even if nothing else asks for it any more.
     for (cluster, _) in routes.claimed().filter(|(_, claimed)| claimed.current) {
-        let cache = desired.entry(cluster.to_owned()).or_default();
+        let cache = caches.entry(cluster.to_owned()).or_default();
         cache.is_released = !cache.follows;
         cache.follows = true;
     }
-    desired
+    caches
 }
 
 /// Adds the versions that Placements name. A Placement whose version cannot be served is recorded as refused.
@@ -140,11 +140,11 @@ fn add_pinned_placements<'a>(
     inputs: &Inputs<'a>,
     pins: &Pins<'a>,
     next: &Plan,
-    desired: &mut BTreeMap<String, DesiredCache<'a>>,
+    caches: &mut BTreeMap<String, DesiredCache<'a>>,
 ) {
     for (placement, cluster, pin) in &pins.placements {
-        let cache = desired.entry((*cluster).to_owned()).or_default();
-        let refused = |phase: &str, message: &str| VersionCacheStatus {
+        let cache = caches.entry((*cluster).to_owned()).or_default();
+        let refusal_status = |phase: &str, message: &str| VersionCacheStatus {
             placements: vec![placement.metadata.name.clone()],
             phase: phase.to_owned(),
             message: message.to_owned(),
@@ -154,20 +154,20 @@ fn add_pinned_placements<'a>(
         match pin {
             Ok(_) if is_external && !placement.spec.is_on_demand() => {
                 let why = "beside an external engine, a version is cached only as it is read: set onDemand";
-                cache.refused.push(refused(CachePhase::Failed.as_str(), why));
+                cache.refused.push(refusal_status(CachePhase::Failed.as_str(), why));
             }
             Ok(pin) => {
                 // A Kubernetes cluster also gets the PersistentVolumeClaim for the dataset's current version.
-                cache.follows |= inputs.clusters.get(*cluster).is_some_and(|known| !mountable::can_mount(known));
+                cache.follows |= inputs.clusters.get(*cluster).is_some_and(|member| !mountable::can_mount(member));
                 let version = cache.version(pin);
                 version.placements.push(placement);
                 version.references.extend([pin.number.to_string(), placement.spec.version.clone()]);
             }
-            Err(Refusal::Waits(why)) => cache.refused.push(refused(PENDING, why)),
-            Err(Refusal::Fails(why)) => cache.refused.push(refused(CachePhase::Failed.as_str(), why)),
+            Err(Refusal::Waits(why)) => cache.refused.push(refusal_status(PENDING, why)),
+            Err(Refusal::Fails(why)) => cache.refused.push(refusal_status(CachePhase::Failed.as_str(), why)),
             Err(Refusal::NoVersion(reason, why)) => {
-                let failed = refused(CachePhase::Failed.as_str(), why);
-                cache.refused.push(VersionCacheStatus { reason: reason.clone(), ..failed });
+                let failed_status = refusal_status(CachePhase::Failed.as_str(), why);
+                cache.refused.push(VersionCacheStatus { reason: reason.clone(), ..failed_status });
             }
         }
     }

@@ -43,7 +43,7 @@ pub(crate) fn find(
             .source
             .as_ref()
             .zip(cluster_object)
-            .map(|(first, cluster)| fallbacks::choose(first, &sources, cluster));
+            .map(|(main_source, cluster)| fallbacks::choose(main_source, &sources, cluster));
         Ok::<_, String>((route, fallbacks.unwrap_or_default()))
     };
 
@@ -58,15 +58,14 @@ pub(crate) fn find(
     };
 
     // An older version can be substituted only without an external engine, and only by a recent agent.
-    if status.engine_in(cluster).is_some()
-        || !cluster_object.is_some_and(|cluster| features::supports(cluster, features::RELAYED_CACHES))
-    {
+    let has_recent_agent = cluster_object.is_some_and(|cluster| features::supports(cluster, features::RELAYED_CACHES));
+    if status.engine_in(cluster).is_some() || !has_recent_agent {
         return Some(Err(why));
     }
     let follow_if_reachable = |version: &Version| {
         let copies = route::copies(status, inputs.storages, &version.root, true);
-        let cached = || routes.is_fully_cached(version, cluster).then(Default::default);
-        let (route, fallbacks) = route_to(&version.root, &copies).ok().or_else(cached)?;
+        let empty_route_if_cached = || routes.is_fully_cached(version, cluster).then(Default::default);
+        let (route, fallbacks) = route_to(&version.root, &copies).ok().or_else(empty_route_if_cached)?;
         let number = version.number;
         let outdated = (number != status.version).then(|| {
             let advice = "a sync to a Storage that the cluster reaches would bring it";

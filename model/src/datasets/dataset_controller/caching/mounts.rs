@@ -49,13 +49,12 @@ pub(crate) fn plan(inputs: &Inputs<'_>, routes: &Routes<'_>, pins: &Pins<'_>, ne
         let phase_and_message = match (inputs.clusters.get(cluster), &followed) {
             _ if is_of_earlier_dataset(mount, inputs.dataset) => fails("its dataset was deleted".to_owned()),
             (None, ..) => waits(format!("cluster \"{cluster}\" is not registered")),
-            (Some(known), ..) if !can_mount(known) => {
+            (Some(member), ..) if !can_mount(member) => {
                 fails(format!("cluster \"{cluster}\" is leaving, or mounts datasets only into pods"))
             }
-            _ if conflict.is_some() => fails(format!(
-                "mount \"{}\" already uses this directory",
-                conflict.map(|other| other.metadata.name.as_str()).unwrap_or_default()
-            )),
+            _ if let Some(other) = conflict => {
+                fails(format!("mount \"{}\" already uses this directory", other.metadata.name))
+            }
             _ if !mount.spec.version.is_empty() => assign_pinned(inputs, pins, next, mount, &mut status),
             _ if (targets.is_some() || matches!(followed, Some(Err(_))))
                 && let Some(advice) = missing_engine(inputs, next, cluster) =>
@@ -78,11 +77,11 @@ pub(crate) fn plan(inputs: &Inputs<'_>, routes: &Routes<'_>, pins: &Pins<'_>, ne
             (_, Some(Err(why))) => fails(why.clone()),
             (_, Some(Ok(followed))) => {
                 let work = Work::Mount(read_only(inputs, next, mount, &followed.root, &followed.route.endpoints()));
-                let reported = assign(inputs, next, mount, work, &mut status);
+                let reported_state = assign(inputs, next, mount, work, &mut status);
                 // A working mount of an outdated version says why it does not show the current one.
-                match (once_readable(mount, Some(&followed.route), reported), &followed.outdated) {
+                match (once_readable(mount, Some(&followed.route), reported_state), &followed.outdated) {
                     ((DatasetMountPhase::Mounted, _), Some(why)) => (DatasetMountPhase::Mounted, why.clone()),
-                    (reported, _) => reported,
+                    (reported_state, _) => reported_state,
                 }
             }
         };
@@ -211,7 +210,7 @@ pub fn paused_mount(mount: &DatasetMount, cluster: &Cluster, boundary: &Boundary
         name: mount.spec.dataset.clone(),
         uid: String::new(),
     };
-    let paused = Box::new(Work::Mount(MountWork {
+    let mount_work = Box::new(Work::Mount(MountWork {
         dataset,
         mount: mount.metadata.uid.clone(),
         reader: String::new(),
@@ -229,11 +228,11 @@ pub fn paused_mount(mount: &DatasetMount, cluster: &Cluster, boundary: &Boundary
     }));
     if mount.metadata.deletion_timestamp.is_some()
         || !can_mount(cluster)
-        || boundary.refusal(&mount.spec.cluster, &paused).is_some()
+        || boundary.refusal(&mount.spec.cluster, &mount_work).is_some()
     {
         return None;
     }
-    Some(Work::Paused(PausedWork { paused, without_secrets: false }))
+    Some(Work::Paused(PausedWork { paused: mount_work, without_secrets: false }))
 }
 
 /// Assigns the mount to its cluster, and returns its reported phase and message.
@@ -264,26 +263,26 @@ fn conflicting_mount<'a>(inputs: &Inputs<'a>, mount: &DatasetMount) -> Option<&'
 }
 
 /// Copies an agent's report into a mount's status, and returns the phase and message that follow from the report.
-fn apply_report(status: &mut DatasetMountStatus, reported: MountReport) -> (DatasetMountPhase, String) {
-    status.root = Some(reported.root).filter(|root| !root.is_empty());
+fn apply_report(status: &mut DatasetMountStatus, report: MountReport) -> (DatasetMountPhase, String) {
+    status.root = Some(report.root).filter(|root| !root.is_empty());
     if status.version.is_some() && status.unreadable.is_empty() {
-        status.unreadable = reported.unreadable;
+        status.unreadable = report.unreadable;
     }
-    status.process = reported.process;
-    status.mode = match (reported.mounted, reported.passthrough) {
+    status.process = report.process;
+    status.mode = match (report.mounted, report.passthrough) {
         (false, _) => String::new(),
-        (true, _) if reported.writable => "read-write".to_owned(),
+        (true, _) if report.writable => "read-write".to_owned(),
         (true, true) => "passthrough".to_owned(),
         (true, false) => "daemon".to_owned(),
     };
-    match reported.problem {
+    match report.problem {
         Some(problem) => {
             let phase = if problem.retrying { DatasetMountPhase::Mounting } else { DatasetMountPhase::Failed };
             let message = format!("{}: {}", problem.reason, problem.message);
             status.reason = problem.reason;
             (phase, message)
         }
-        None if reported.mounted => (DatasetMountPhase::Mounted, reported.without_passthrough),
+        None if report.mounted => (DatasetMountPhase::Mounted, report.without_passthrough),
         None => (DatasetMountPhase::Mounting, String::new()),
     }
 }

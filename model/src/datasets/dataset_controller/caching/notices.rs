@@ -37,9 +37,9 @@ pub(crate) fn settle_tags(status: &DatasetStatus, cache: &mut DesiredCache<'_>) 
     }
     let mut problems = Vec::new();
     for (tag, numbers) in versions_by_reference {
-        let tagged = tagged(status, &tag).filter(|number| numbers.contains(number));
-        let Some(served) = tagged.or_else(|| numbers.last().copied()) else { continue };
-        for (number, version) in cache.versions.iter_mut().filter(|(number, _)| **number != served) {
+        let tagged_number = tagged(status, &tag).filter(|number| numbers.contains(number));
+        let Some(served_number) = tagged_number.or_else(|| numbers.last().copied()) else { continue };
+        for (number, version) in cache.versions.iter_mut().filter(|(number, _)| **number != served_number) {
             if !version.references.remove(&tag) {
                 continue;
             }
@@ -49,8 +49,8 @@ pub(crate) fn settle_tags(status: &DatasetStatus, cache: &mut DesiredCache<'_>) 
                 placements: placements.map(|placement| placement.metadata.name.clone()).collect(),
                 reason: Reason::TagMoved,
                 message: format!(
-                    "the tag {tag} has moved, and its claim is for version {served}, which another Placement has brought; \
-                     this Placement keeps version {number}: delete it, or change its version to {number}"
+                    "the tag {tag} has moved, and its claim is for version {served_number}, which another Placement \
+                     has brought; this Placement keeps version {number}: delete it, or change its version to {number}"
                 ),
                 stalled: true,
             });
@@ -82,10 +82,10 @@ pub(crate) fn collect(
     for (number, version) in &cache.versions {
         for reference in &version.references {
             notices.remove(reference);
-            if let Some(tagged) = tagged(status, reference).filter(|tagged| tagged != number) {
+            if let Some(tagged_number) = tagged(status, reference).filter(|other| other != number) {
                 let message = format!(
-                    "pods get version {number}, although the tag {reference} has moved to version {tagged}: a Placement \
-                     keeps the version that it began with, so create a new one for the tag"
+                    "pods get version {number}, although the tag {reference} has moved to version {tagged_number}: a \
+                     Placement keeps the version that it began with, so create a new one for the tag"
                 );
                 notices.insert(reference.clone(), Notice { reason: Reason::TagMoved, message });
             }

@@ -58,29 +58,29 @@ pub(crate) fn resolve<'a>(inputs: &Inputs<'a>, routes: &Routes<'a>, next: &mut P
     let mut resolver = Resolver { inputs, plan: next, routes, chosen: BTreeMap::new() };
     let mut pins = Pins::default();
     let mut placed_numbers = BTreeMap::new();
-    let mut in_use: BTreeSet<u64> = inputs.jobs.iter().map(|job| job.version).collect();
+    let mut used_numbers: BTreeSet<u64> = inputs.jobs.iter().map(|job| job.version).collect();
 
     // Pin the versions that mounts, Placements, jobs and pods use, in that order.
     for mount in mountable::live(inputs).filter(|mount| !mount.spec.version.is_empty()) {
         let pin = resolver.mount(mount);
         // A mount keeps its version in use even while that version cannot be served.
-        in_use.extend(pin.as_ref().ok().map(|pin| pin.number).or_else(|| mount.status.as_ref()?.version));
+        used_numbers.extend(pin.as_ref().ok().map(|pin| pin.number).or_else(|| mount.status.as_ref()?.version));
         pins.mounts.insert(&mount.metadata.name, pin);
     }
     for (placement, decision) in inputs.placements.iter().filter(|(placement, _)| !placement.spec.version.is_empty()) {
         // The resolved number is remembered, so that the Placement stays at its version if a tag moves later. The key
         // contains the reference, so that an edit of the Placement resolves it again.
-        let id = format!("{}@{}", placement.metadata.uid, placement.spec.version);
-        let resolved_number = next.status.placed_versions.get(&id).copied();
+        let placement_key = format!("{}@{}", placement.metadata.uid, placement.spec.version);
+        let resolved_number = next.status.placed_versions.get(&placement_key).copied();
         let version = resolver.version(&placement.spec.version, resolved_number);
         let mut number = resolved_number;
         for cluster in &decision.clusters {
             let pin = version.clone().and_then(|version| resolver.serve(version, cluster, resolved_number.is_some()));
             number = number.or(pin.as_ref().ok().map(|pin| pin.number));
-            in_use.extend(number);
+            used_numbers.extend(number);
             pins.placements.push((placement, cluster, pin));
         }
-        placed_numbers.extend(number.map(|number| (id, number)));
+        placed_numbers.extend(number.map(|number| (placement_key, number)));
     }
     for job in inputs.jobs {
         if let Some((cluster, version)) = job.pods_in.zip(next.status.version_numbered(job.version)) {
@@ -91,20 +91,22 @@ pub(crate) fn resolve<'a>(inputs: &Inputs<'a>, routes: &Routes<'a>, next: &mut P
         // An agent's report can keep a version pinned for its pods, but cannot pin a version that was not in use.
         let versions = claimed.pinned.iter().filter_map(|number| next.status.version_numbered(*number));
         for version in versions.filter(|version| version.in_use) {
-            in_use.insert(version.number);
+            used_numbers.insert(version.number);
             pins.claimed.extend(resolver.keep_serving(version, cluster).map(|pin| (cluster, pin)));
         }
     }
     // If a version may exist only in caches, one of them is made to keep it.
-    let may_be_last = |version: &&Version| {
+    let may_be_only_cached = |version: &&Version| {
         last_caches::outlives_placement(&next.status, version) || complete_caches::awaits_scan(&next.status, version)
     };
-    let wanted = complete_caches::Placed { current: next.status.version, pinned: &placed_numbers };
-    for version in next.status.versions.iter().filter(may_be_last) {
+    let placed_versions = complete_caches::Placed { current: next.status.version, pinned: &placed_numbers };
+    for version in next.status.versions.iter().filter(may_be_only_cached) {
         // Prefer a cache that a Placement keeps filled with this version anyway, so that no other cache has to keep it.
-        let staying = version.cached_in.iter().filter(|cluster| routes.stays(cluster));
-        if let Some(cluster) = staying.min_by_key(|cluster| !wanted.has_whole(inputs, version.number, cluster)) {
-            in_use.insert(version.number);
+        let staying_clusters = version.cached_in.iter().filter(|cluster| routes.stays(cluster));
+        if let Some(cluster) =
+            staying_clusters.min_by_key(|cluster| !placed_versions.has_whole(inputs, version.number, cluster))
+        {
+            used_numbers.insert(version.number);
             pins.last_copies.extend(resolver.keep_serving(version, cluster).map(|pin| (cluster.clone(), pin)));
         }
     }
@@ -113,15 +115,15 @@ pub(crate) fn resolve<'a>(inputs: &Inputs<'a>, routes: &Routes<'a>, next: &mut P
     pins.routes = resolver.chosen;
     next.status.placed_versions = placed_numbers;
     for version in &mut next.status.versions {
-        version.in_use = in_use.contains(&version.number);
+        version.in_use = used_numbers.contains(&version.number);
     }
-    let refused = pins.placements.iter().find_map(|(placement, _, pin)| match pin {
+    let first_refusal = pins.placements.iter().find_map(|(placement, _, pin)| match pin {
         Err(Refusal::Fails(why) | Refusal::NoVersion(_, why)) => {
             Some(format!("placement \"{}\": {why}", placement.metadata.name))
         }
         _ => None,
     });
-    match refused {
+    match first_refusal {
         Some(why) => condition(inputs, &mut next.status, CONDITION, ConditionStatus::False, "Refused", &why),
         None => next.status.conditions.retain(|condition| condition.kind != CONDITION),
     }
@@ -183,17 +185,18 @@ impl<'a> Resolver<'a> {
 
     /// Pins a version in a cluster, and records the route by which the cluster reads it.
     ///
-    /// With `is_existing`, the version was pinned before, and stays pinned even if the cluster reaches no source or
+    /// A version that was pinned before (`was_pinned`) stays pinned even if the cluster reaches no source or
     /// copy that has all of it.
-    fn serve(&mut self, version: &Version, cluster: &str, is_existing: bool) -> Pin {
+    fn serve(&mut self, version: &Version, cluster: &str, was_pinned: bool) -> Pin {
         let Inputs { storages, clusters, .. } = *self.inputs;
-        let needed = [features::VERSIONS.to_owned()];
-        if let Some(why) = clusters.get(cluster).and_then(|known| features::cluster_too_old(known, &needed)) {
+        let needed_features = [features::VERSIONS.to_owned()];
+        if let Some(why) = clusters.get(cluster).and_then(|member| features::cluster_too_old(member, &needed_features))
+        {
             return Err(Refusal::Waits(why));
         }
         let dataset = &self.routes.dataset;
         let tags = if version.tags.is_empty() { String::new() } else { format!(" ({})", version.tags.join(", ")) };
-        let name = format!("version {}{tags} of dataset \"{}\"", version.number, dataset.metadata.name);
+        let version_label = format!("version {}{tags} of dataset \"{}\"", version.number, dataset.metadata.name);
 
         // Find the sources and copies that have the version.
         let holders = version.root.parse().map(|root| reads::sources(dataset, storages, root)).unwrap_or_default();
@@ -215,14 +218,14 @@ impl<'a> Resolver<'a> {
                 });
                 (route, fallbacks.unwrap_or_default())
             }
-            Err(_) if is_existing || is_cached || is_at_sources => (self.unchanged_files(version, cluster), Vec::new()),
+            Err(_) if was_pinned || is_cached || is_at_sources => (self.unchanged_files(version, cluster), Vec::new()),
             Err(_) if holders.is_empty() && !self.routes.is_cached_anywhere(version) => {
                 return Err(no_version(Reason::VersionGone, &reads::version_gone(dataset, version)));
             }
             Err(why) => {
                 return Err(Refusal::Fails(format!(
-                    "cluster \"{cluster}\" reaches no copy of {name}: migrate it to a Storage that the cluster reaches \
-                     (it {why})"
+                    "cluster \"{cluster}\" reaches no copy of {version_label}: migrate it to a Storage that the \
+                     cluster reaches (it {why})"
                 )));
             }
         };
@@ -231,10 +234,11 @@ impl<'a> Resolver<'a> {
         // An engine that stands between the cluster and the files knows nothing of versions, so it cannot serve a pin.
         let engine = runtimes::assigned(self.plan, cluster)
             .filter(|(_, access)| *access == Access::Socket || (*access != Access::Cached && needs_engine));
-        let fluid = registration::is_served_by_fluid(dataset, cluster).then_some("Fluid");
-        if let Some(engine) = engine.map(|(work, _)| work.engine.as_str()).or(fluid) {
+        let fluid_engine = registration::is_served_by_fluid(dataset, cluster).then_some("Fluid");
+        if let Some(engine) = engine.map(|(work, _)| work.engine.as_str()).or(fluid_engine) {
             return Err(Refusal::Fails(format!(
-                "cluster \"{cluster}\" cannot serve {name}: it reads through {engine}, which has only the newest data"
+                "cluster \"{cluster}\" cannot serve {version_label}: it reads through {engine}, which has only the \
+                 newest data"
             )));
         }
         let pin = PinnedVersion {

@@ -15,29 +15,33 @@ pub(crate) fn explain(inputs: &Inputs<'_>, next: &mut Plan) {
         Work::Cache(work) => Some((cluster, work)),
         _ => None,
     });
-    let assigned: BTreeMap<_, _> = caches.collect();
+    let work_by_cluster: BTreeMap<_, _> = caches.collect();
     for location in &mut next.cache_locations {
         let cluster = &location.spec.cluster;
-        let stored = inputs.reports.get(&(cluster.clone(), key(inputs.dataset).cache_id()));
-        if let Some(Report::Cache(CacheReport { claims: Some(claims), .. })) = stored.map(|stored| &stored.report)
+        let stored_report = inputs.reports.get(&(cluster.clone(), key(inputs.dataset).cache_id()));
+        if let Some(Report::Cache(CacheReport { claims: Some(claims), .. })) =
+            stored_report.map(|stored| &stored.report)
             && let Some(status) = &mut location.status
         {
-            let placed = inputs.placements.iter().filter(|(_, decision)| decision.clusters.contains(cluster));
-            let mut versions: BTreeSet<&str> = placed.map(|(placement, _)| placement.spec.version.as_str()).collect();
+            let cluster_placements =
+                inputs.placements.iter().filter(|(_, decision)| decision.clusters.contains(cluster));
+            let mut references: BTreeSet<&str> =
+                cluster_placements.map(|(placement, _)| placement.spec.version.as_str()).collect();
             // The empty reference stands for the claim of the current version, which is always included. A new
             // Placement for that claim would otherwise look ready until this status is written again.
-            versions.insert("");
+            references.insert("");
             // If a tag has moved, the report may still describe the previous version's claim. So look the claim up
             // together with its version number, if the agent is new enough to report that.
-            let is_numbered = inputs
+            let reports_version_numbers = inputs
                 .clusters
                 .get(cluster)
                 .is_some_and(|cluster| features::supports(cluster, features::RELEASED_CACHES));
-            let work = assigned.get(cluster).filter(|_| is_numbered);
-            for version in versions {
-                let pinned = work.and_then(|work| work.version(version));
-                let key = pinned.map_or_else(|| version.to_owned(), |pinned| numbered_claim(version, pinned.number));
-                status.claim_problems.extend(problem(claims.get(&key), version));
+            let work = if reports_version_numbers { work_by_cluster.get(cluster) } else { None };
+            for reference in references {
+                let pinned_version = work.and_then(|work| work.version(reference));
+                let key = pinned_version
+                    .map_or_else(|| reference.to_owned(), |version| numbered_claim(reference, version.number));
+                status.claim_problems.extend(problem(claims.get(&key), reference));
             }
         }
     }

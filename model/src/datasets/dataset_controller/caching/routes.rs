@@ -58,25 +58,31 @@ impl<'a> Routes<'a> {
     /// Prepares to find routes for the status in `next`, by collecting which clusters report which versions as fully
     /// cached.
     pub(crate) fn new(inputs: &'a Inputs<'a>, next: &Plan) -> Self {
-        let id = key(inputs.dataset).cache_id();
-        let mut complete: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
-        for ((cluster, _), stored) in inputs.reports.iter().filter(|((_, reported), _)| *reported == id) {
-            let Report::Cache(report) = &stored.report else { continue };
+        let cache_id = key(inputs.dataset).cache_id();
+        let mut clusters_by_root: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+        for ((cluster, _), stored_report) in inputs.reports.iter().filter(|((_, report_id), _)| *report_id == cache_id)
+        {
+            let Report::Cache(report) = &stored_report.report else { continue };
             if !report.engine.is_empty() || registration::is_served_by_fluid(inputs.dataset, cluster) {
                 continue;
             }
-            for cached in
-                std::iter::once(report).chain(&report.versions).filter(|cached| cached.phase == CachePhase::Ready)
+            for version_report in std::iter::once(report)
+                .chain(&report.versions)
+                .filter(|version_report| version_report.phase == CachePhase::Ready)
             {
                 // A version that is neither current nor pinned is about to be dropped.
                 let stays = |version: &&Version| version.in_use || version.number == next.status.version;
-                let version = next.status.version_of(&cached.root).filter(stays);
-                if version.is_some_and(|version| version.files == cached.cached_files) {
-                    complete.entry(&cached.root).or_default().push(cluster);
+                let version = next.status.version_of(&version_report.root).filter(stays);
+                if version.is_some_and(|version| version.files == version_report.cached_files) {
+                    clusters_by_root.entry(&version_report.root).or_default().push(cluster);
                 }
             }
         }
-        Self { inputs, dataset: Dataset { status: Some(next.status.clone()), ..inputs.dataset.clone() }, complete }
+        Self {
+            inputs,
+            dataset: Dataset { status: Some(next.status.clone()), ..inputs.dataset.clone() },
+            complete: clusters_by_root,
+        }
     }
 
     /// Finds the route by which the cluster `reader` reads the version `root`. `sources` are the locations that have
@@ -146,42 +152,44 @@ impl<'a> Routes<'a> {
     /// If the cluster has tested the source and cannot reach it, a relay through another cluster is requested. The
     /// relay replaces the source once that cluster reports no problem.
     fn direct(&self, search: &Search<'_>, root: &str, source: &Source) -> Route {
-        let direct = Route {
+        let direct_route = Route {
             source: Some(source.clone()),
             probe: search.is_in_doubt(source).then(|| place_id(&source.endpoints)),
             may_change: may_change(source),
             description: format!("read from {}", source.what),
             ..Route::default()
         };
-        let Some(probe) = &direct.probe else { return direct };
+        let Some(probe) = &direct_route.probe else { return direct_route };
         let report = self.cache_report(search.reader);
         // Until the cache has reported at all, its test of the source counts as still running.
-        let why = match report.map_or(Some(&Reach::Probing), |report| report.reach.get(probe)) {
-            None | Some(Reach::Reached) => return direct,
+        let read_failure = match report.map_or(Some(&Reach::Probing), |report| report.reach.get(probe)) {
+            None | Some(Reach::Reached) => return direct_route,
             Some(Reach::Probing) => {
                 let obstacle = Some(format!("finding out whether the cluster reaches {}", source.what));
-                return Route { obstacle, ..direct };
+                return Route { obstacle, ..direct_route };
             }
-            Some(Reach::Failed(why)) => format!("the cluster cannot read {} itself ({why})", source.what),
+            Some(Reach::Failed(why)) => {
+                format!("the cluster cannot read {} itself ({why})", source.what)
+            }
         };
         let relay = match search.relay() {
             Ok(relay) => relay,
             Err(refusal) => {
                 let refusal = refusal.map(|refusal| format!(", and {refusal}")).unwrap_or_default();
-                return Route { obstacle: Some(format!("{why}{refusal}")), ..direct };
+                return Route { obstacle: Some(format!("{read_failure}{refusal}")), ..direct_route };
             }
         };
         // Switch to the relay only if its serving end reports no problem. Until then, assign that end and stay direct.
-        let relayed = self.relayed(search.reader, root, &relay);
-        match relayed.serving.as_ref().and_then(|(owner, work)| self.serve_report(owner, &work.0)) {
+        let relayed_route = self.relayed(search.reader, root, &relay);
+        match relayed_route.serving.as_ref().and_then(|(owner, work)| self.serve_report(owner, &work.0)) {
             Some(ServeReport { problem: None, .. }) => {
-                let description = format!("{}; {why}", relayed.description);
-                Route { source: direct.source, probe: direct.probe, description, ..relayed }
+                let description = format!("{}; {read_failure}", relayed_route.description);
+                Route { source: direct_route.source, probe: direct_route.probe, description, ..relayed_route }
             }
-            Some(_) => Route { serving: relayed.serving, ..direct },
+            Some(_) => Route { serving: relayed_route.serving, ..direct_route },
             None => {
-                let obstacle = relayed.obstacle.map(|obstacle| format!("{why}; {obstacle}"));
-                Route { serving: relayed.serving, obstacle, ..direct }
+                let obstacle = relayed_route.obstacle.map(|obstacle| format!("{read_failure}; {obstacle}"));
+                Route { serving: relayed_route.serving, obstacle, ..direct_route }
             }
         }
     }
@@ -192,40 +200,40 @@ impl<'a> Routes<'a> {
         let owner = relay.owner;
         let endpoints = relay.source.map(|source| source.endpoints.clone()).unwrap_or_default();
         // Relays that take the same network path get the same name for their connections, and so share them.
-        let path = serde_json::json!([relay.path.relay(), relay.path.peer_address]);
-        let connections = format!("{SHARED_CONNECTIONS}{}", short_hash(&path.to_string(), 16));
-        let served =
-            ServedCache { connections: connections.clone(), root: relay.source.is_none().then(|| root.to_owned()) };
+        let network_path = serde_json::json!([relay.path.relay(), relay.path.peer_address]);
+        let connection_name = format!("{SHARED_CONNECTIONS}{}", short_hash(&network_path.to_string(), 16));
+        let served_cache =
+            ServedCache { connections: connection_name.clone(), root: relay.source.is_none().then(|| root.to_owned()) };
         // The relay's name is a hash of what it serves, so its two ends can never mean different data by the same name.
-        let identity = serde_json::json!([self.dataset.metadata.uid, owner, reader, served.root, endpoints]);
-        let operation = format!("cache-{}", short_hash(&identity.to_string(), 32));
+        let identity = serde_json::json!([self.dataset.metadata.uid, owner, reader, served_cache.root, endpoints]);
+        let relay_name = format!("cache-{}", short_hash(&identity.to_string(), 32));
 
         // Describe the relayed sources for the reader, and build the assignment for the serving cluster.
-        let describe = |endpoint: &Endpoint| RelayedSource {
+        let describe_source = |endpoint: &Endpoint| RelayedSource {
             path: endpoint.path.clone(),
             scheme: endpoint.uri.scheme().to_owned(),
             name: format!("{} through the agent of {owner}", endpoint.uri),
         };
         let sources = if relay.source.is_some() {
-            endpoints.iter().map(describe).collect()
+            endpoints.iter().map(describe_source).collect()
         } else {
             vec![RelayedSource { path: String::new(), scheme: String::new(), name: format!("the cache of {owner}") }]
         };
         let work = Work::Serve(ServeWork {
             dataset: key(&self.dataset),
-            operation: operation.clone(),
+            operation: relay_name.clone(),
             peer: reader.to_owned(),
             peer_address: relay.path.peer_address.clone(),
             through_hub: relay.path.through_hub,
             sources: endpoints,
             for_mirror: false,
             folders: FolderCheck::default(),
-            cache: Some(served),
+            cache: Some(served_cache),
         });
 
         // The route has an obstacle until the reader has reached the relay and the serving end has no problem.
         let problem = self.serve_report(owner, &work).and_then(|report| report.problem.as_ref());
-        let obstacle = match (problem, self.cache_report(reader).and_then(|report| report.reach.get(&operation))) {
+        let obstacle = match (problem, self.cache_report(reader).and_then(|report| report.reach.get(&relay_name))) {
             (Some(problem), _) => {
                 Some(format!("cluster {owner} cannot serve the dataset: {}: {}", problem.reason, problem.message))
             }
@@ -234,7 +242,12 @@ impl<'a> Routes<'a> {
             (None, _) => Some(format!("waiting for the relay from cluster {owner}")),
         };
         Route {
-            relayed: Some(Box::new(RelayedSources { relay: relay.path.relay(), connections, operation, sources })),
+            relayed: Some(Box::new(RelayedSources {
+                relay: relay.path.relay(),
+                connections: connection_name,
+                operation: relay_name,
+                sources,
+            })),
             serving: Some((owner.to_owned(), WorkById(work))),
             may_change: relay.source.is_some_and(may_change),
             description: relay.describe(),

@@ -23,18 +23,22 @@ use crate::tenancy::residency::Scope;
 /// condition that says whether the engines run.
 pub(crate) fn plan(inputs: &Inputs<'_>, next: &mut Plan) {
     let dataset = inputs.dataset;
-    let owner = registration::cluster_of(dataset);
-    let registered: Vec<_> =
-        dataset.spec.runtimes.iter().filter_map(|bound| Runtime::registered(bound, owner?)).collect();
+    let registering_cluster = registration::cluster_of(dataset);
+    let registered_runtimes: Vec<_> = dataset
+        .spec
+        .runtimes
+        .iter()
+        .filter_map(|spec_runtime| Runtime::registered(spec_runtime, registering_cluster?))
+        .collect();
     next.status.engines.clear();
-    let mut fallbacks = Vec::new();
-    for (index, runtime) in registered.iter().chain(inputs.runtimes.iter().copied()).enumerate() {
+    let mut fallback_messages = Vec::new();
+    for (index, runtime) in registered_runtimes.iter().chain(inputs.runtimes.iter().copied()).enumerate() {
         let Some(name) = &runtime.engine else { continue };
         let Some(definition) = engines::definition(name) else { continue };
         let mut clusters = candidates(inputs, runtime, name);
         // A cluster that has registered the Dataset uses only its own runtimes, which come first in this loop. It
         // ignores the runtimes on the hub.
-        clusters.retain(|cluster| index < registered.len() || Some(*cluster) != owner);
+        clusters.retain(|cluster| index < registered_runtimes.len() || Some(*cluster) != registering_cluster);
         let in_use = in_use(inputs);
         // Keep only the clusters that the namespace is allowed to use.
         let scope = Scope { trusted: Some(runtime.is_trusted), ..inputs.scope() };
@@ -47,8 +51,8 @@ pub(crate) fn plan(inputs: &Inputs<'_>, next: &mut Plan) {
             if has_primary && !in_use.contains(cluster) {
                 continue;
             }
-            let refused = identity_refusal(inputs, runtime, definition, cluster);
-            match refused.map_or_else(|| mounts(inputs, &next.status, definition, cluster), Err) {
+            let identity_problem = identity_refusal(inputs, runtime, definition, cluster);
+            match identity_problem.map_or_else(|| mounts(inputs, &next.status, definition, cluster), Err) {
                 Ok(mounts) => {
                     assign(inputs, next, cluster, runtime, definition, mounts);
                     has_primary = true;
@@ -65,7 +69,7 @@ pub(crate) fn plan(inputs: &Inputs<'_>, next: &mut Plan) {
             {
                 fallback += "; the profile will show the files without the mount's name, as `path: /` does now";
             }
-            fallbacks.push(fallback);
+            fallback_messages.push(fallback);
         }
     }
     // An engine may arrange the mounts differently, so the tree is listed again when one is added or removed.
@@ -74,10 +78,10 @@ pub(crate) fn plan(inputs: &Inputs<'_>, next: &mut Plan) {
     if dataset.status.as_ref().and_then(source_engine) != source_engine(&next.status) {
         next.status.observed_generation = 0;
     }
-    if next.status.engines.is_empty() && fallbacks.is_empty() {
+    if next.status.engines.is_empty() && fallback_messages.is_empty() {
         next.status.conditions.retain(|condition| condition.kind != engines::CONDITION);
     } else {
-        let summary = engines::summary(&next.status.engines, &fallbacks);
+        let summary = engines::summary(&next.status.engines, &fallback_messages);
         condition(inputs, &mut next.status, engines::CONDITION, summary.status, summary.reason, &summary.message);
     }
 }
@@ -93,7 +97,7 @@ fn in_use<'a>(inputs: &Inputs<'a>) -> BTreeSet<&'a str> {
 fn candidates<'a>(inputs: &Inputs<'a>, runtime: &Runtime, engine: &String) -> Vec<&'a str> {
     let status = inputs.dataset.status.as_ref();
     let in_use = in_use(inputs);
-    let primary = status.and_then(|status| status.engines.iter().find(|known| known.name == *engine));
+    let primary = status.and_then(|status| status.engines.iter().find(|engine_status| engine_status.name == *engine));
     let mut clusters: Vec<_> = inputs.clusters.iter().collect();
     clusters.retain(|(name, cluster)| {
         // The cluster that registered the Dataset names an engine only if that engine is enabled there.
@@ -101,13 +105,14 @@ fn candidates<'a>(inputs: &Inputs<'a>, runtime: &Runtime, engine: &String) -> Ve
             || cluster.status.as_ref().is_some_and(|status| status.engines.contains(engine));
         is_enabled
             && cluster.state() != ClusterState::Leaving
-            && runtime.cluster.as_ref().is_none_or(|only| only == *name)
+            && runtime.cluster.as_ref().is_none_or(|named_cluster| named_cluster == *name)
     });
     clusters.sort_by_key(|(name, cluster)| {
         let is_primary = primary.is_some_and(|primary| primary.cluster == **name);
         let is_source = status.is_some_and(|status| status.source_cluster.as_ref() == Some(name));
         // The criteria in order of importance. They are negated because `false` sorts first.
-        [is_primary, cluster.state() == ClusterState::Ready, in_use.contains(name.as_str()), is_source].map(|is| !is)
+        [is_primary, cluster.state() == ClusterState::Ready, in_use.contains(name.as_str()), is_source]
+            .map(|is_met| !is_met)
     });
     clusters.into_iter().map(|(name, _)| name.as_str()).collect()
 }
@@ -187,26 +192,27 @@ fn assign(
     let dataset = inputs.dataset;
     let platform = inputs.clusters.get(cluster).and_then(|cluster| Some(cluster.status.as_ref()?.platform.as_str()));
     let in_pods = platform == Some("kubernetes");
-    let honours = |field: &str| if in_pods { definition.honours_in_pods(field) } else { (definition.honours)(field) };
+    let honours_field =
+        |field: &str| if in_pods { definition.honours_in_pods(field) } else { (definition.honours)(field) };
     let is_own_cluster = registration::cluster_of(dataset) == Some(cluster);
     let mut work = EngineWork {
         dataset: key(dataset),
         engine: runtime.engine.clone().unwrap_or_default(),
         runtime: runtime.name.clone(),
-        settings: runtime.settings.honoured(honours),
+        settings: runtime.settings.honoured(honours_field),
         writable: is_writable(inputs) && mounts.iter().any(|mount| !mount.read_only),
         mounts,
         worker_nodes: if is_own_cluster { Limits::of(&dataset.spec).worker_nodes } else { None },
         free_request: dataset.metadata.annotations.get(FREE_REQUESTED).cloned().unwrap_or_default(),
         topology: None,
     };
-    let reported = match report(inputs, cluster, &Work::Engine(work.clone())) {
+    let engine_report = match report(inputs, cluster, &Work::Engine(work.clone())) {
         Some(Report::Engine(report)) => Some(report),
         _ => None,
     };
-    work.topology = reported.and_then(|report| report.topology.clone());
-    let mut status = engines::status(cluster, &work, reported);
-    status.ignored_fields = runtime.settings.ignored(honours);
+    work.topology = engine_report.and_then(|report| report.topology.clone());
+    let mut status = engines::status(cluster, &work, engine_report);
+    status.ignored_fields = runtime.settings.ignored(honours_field);
     next.status.engines.push(status);
     next.assignments.insert((cluster.to_owned(), WorkById(Work::Engine(work))));
 }

@@ -26,8 +26,8 @@ pub(crate) fn find(
     targets: &[Endpoint],
     cache: &CacheWork,
 ) -> WriteReach {
-    let is_own = status.source_cluster.as_deref().is_none_or(|owner| owner == cluster);
-    if is_own || !targets.iter().any(|target| target.uri.is_object_store()) {
+    let is_source_cluster = status.source_cluster.as_deref().is_none_or(|owner| owner == cluster);
+    if is_source_cluster || !targets.iter().any(|target| target.uri.is_object_store()) {
         return WriteReach::default();
     }
     let is_target = |place: &[Endpoint]| place_id(place) == place_id(targets);
@@ -43,11 +43,12 @@ pub(crate) fn find(
     if !can_probe || cache.fallbacks.is_empty() || !cache.places().any(is_target) {
         return WriteReach::default();
     }
-    let probe = write_probe_id(targets);
+    let probe_id = write_probe_id(targets);
     let stored = inputs.reports.get(&(cluster.to_owned(), key(inputs.dataset).cache_id()));
     let has_failed = stored.is_some_and(|stored| {
-        matches!(&stored.report, Report::Cache(report) if matches!(report.reach.get(&probe), Some(Reach::Failed(_))))
+        let Report::Cache(report) = &stored.report else { return false };
+        matches!(report.reach.get(&probe_id), Some(Reach::Failed(_)))
     });
     // During an outage of the source, a failed test says nothing about this cluster.
-    WriteReach { probe: Some(probe), is_cut_off: has_failed && status.source_outage.is_none() }
+    WriteReach { probe: Some(probe_id), is_cut_off: has_failed && status.source_outage.is_none() }
 }

@@ -129,22 +129,22 @@ pub(crate) fn reachable_sources(
     if let Some(why) = refusal_in(&mount.spec.cluster, &endpoints, &[]) {
         return fails(format!("{why}; or mount the dataset with --read-only"));
     }
-    if let Some(local) = endpoints.iter().find(|endpoint| endpoint.uri.is_local()) {
+    if let Some(local_source) = endpoints.iter().find(|endpoint| endpoint.uri.is_local()) {
         if !mount.spec.node.is_empty() {
             return fails(format!(
                 "node \"{}\" does not write to {}, which is local to the cluster's agent: mount the dataset without \
                  --node, or with --read-only",
-                mount.spec.node, local.uri
+                mount.spec.node, local_source.uri
             ));
         }
-        let Some(owner) = &status.source_cluster else {
+        let Some(source_cluster) = &status.source_cluster else {
             return Err(Refusal::Waits(unlisted::waiting_message(status)));
         };
-        if !share_file_system(clusters, &mount.spec.cluster, owner) {
+        if !share_file_system(clusters, &mount.spec.cluster, source_cluster) {
             return fails(format!(
-                "cluster \"{}\" does not reach {}, which is on cluster \"{owner}\": mount the dataset there, or with \
-                 --read-only",
-                mount.spec.cluster, local.uri
+                "cluster \"{}\" does not reach {}, which is on cluster \"{source_cluster}\": mount the dataset there, \
+                 or with --read-only",
+                mount.spec.cluster, local_source.uri
             ));
         }
     }
@@ -198,14 +198,14 @@ fn check_single_writer(inputs: &Inputs<'_>, mount: &DatasetMount) -> Result<(), 
 /// Returns the sources of a dataset as write targets. The error says why a mount cannot write to one of them.
 pub(crate) fn sources(dataset: &Dataset, status: &DatasetStatus) -> Result<WriteTargets, String> {
     let endpoints = route::mount_endpoints(dataset);
-    let unwritable = dataset
+    let unwritable_source = dataset
         .sources()
         .iter()
         .find(|mount| !Uri::parse(&mount.mount_point).is_ok_and(|uri| uri.takes_mount_writes()));
-    if let Some(unwritable) = unwritable {
+    if let Some(unwritable_source) = unwritable_source {
         return Err(format!(
             "{} cannot be written: writing needs sources of scheme file:// or s3://",
-            redacted(&unwritable.mount_point)
+            redacted(&unwritable_source.mount_point)
         ));
     }
     if endpoints.is_empty() {
@@ -236,8 +236,11 @@ pub(crate) fn sources(dataset: &Dataset, status: &DatasetStatus) -> Result<Write
             ));
         }
     }
-    let read_only = dataset.sources().iter().filter(|mount| mount.read_only);
-    Ok(WriteTargets { endpoints, read_only_paths: read_only.map(|mount| mount.tree_path().to_owned()).collect() })
+    let read_only_sources = dataset.sources().iter().filter(|mount| mount.read_only);
+    Ok(WriteTargets {
+        endpoints,
+        read_only_paths: read_only_sources.map(|mount| mount.tree_path().to_owned()).collect(),
+    })
 }
 
 /// The endpoints that pod volumes write to; empty if they are read-only. Local directories are excluded because pods

@@ -50,18 +50,18 @@ pub(crate) fn plan(inputs: &Inputs<'_>, next: &mut Plan) {
     // Retire the replaced copies, then set or clear the three conditions.
     problems.extend(release_replaced(inputs, &mut next.status));
     show_problems(inputs, &mut next.status, AREAS_MAINTAINED, "Blocked", &problems);
-    let unkept = unkept(inputs, &next.status);
-    show_problems(inputs, &mut next.status, VERSIONS_KEPT, "NoCopy", &unkept);
+    let unkept_versions = unkept(inputs, &next.status);
+    show_problems(inputs, &mut next.status, VERSIONS_KEPT, "NoCopy", &unkept_versions);
     let advice = |copy: &DatasetCopy| {
         format!(
             "objects in {} lack their content types, metadata and tags: a sync from the source to Storage {} adds them",
             copy.uri, copy.storage
         )
     };
-    let lacking_attributes =
+    let copies_without_attributes =
         next.status.homes.iter().filter(|copy| copy.keeping.lacks_attributes && !inputs.dataset.has_source_in(copy));
-    let lacking_attributes: Vec<String> = lacking_attributes.map(advice).collect();
-    show_problems(inputs, &mut next.status, ATTRIBUTES_KEPT, "CopiedFromFolder", &lacking_attributes);
+    let attribute_problems: Vec<String> = copies_without_attributes.map(advice).collect();
+    show_problems(inputs, &mut next.status, ATTRIBUTES_KEPT, "CopiedFromFolder", &attribute_problems);
 }
 
 /// Sets a condition to false with the first few problems as its message, or removes it if there are none.
@@ -100,22 +100,23 @@ fn maintain(inputs: &Inputs<'_>, next: &mut Plan, copy: &mut DatasetCopy, storag
         && let Some(work) = work(inputs, &next.status, copy, storage, &task)
     {
         let empty_report = KeepReport::default();
-        let reported =
+        let task_report =
             if let Some(Report::Keep(keep)) = report(inputs, &task.cluster, &work) { keep } else { &empty_report };
-        let message = reported.problem.as_ref().map(|problem| format!("{}: {}", problem.reason, problem.message));
-        let has_failed = reported.problem.as_ref().is_some_and(|problem| !problem.retrying);
-        if reported.inventory.is_none() && !has_failed {
+        let problem_message =
+            task_report.problem.as_ref().map(|problem| format!("{}: {}", problem.reason, problem.message));
+        let has_failed = task_report.problem.as_ref().is_some_and(|problem| !problem.retrying);
+        if task_report.inventory.is_none() && !has_failed {
             next.assignments.insert((task.cluster.clone(), WorkById(work)));
             copy.keeping.maintenance = Some(task);
-            return message.map_or(Ok(()), Err);
+            return problem_message.map_or(Ok(()), Err);
         }
         let failure = if !task.candidates.is_empty() {
-            candidates::record(&mut next.status.versions, copy, &task.candidates, &reported.covered);
+            candidates::record(&mut next.status.versions, copy, &task.candidates, &task_report.covered);
             None
-        } else if let Some(inventory) = &reported.inventory {
+        } else if let Some(inventory) = &task_report.inventory {
             finish(&next.status, copy, &task, inventory)
         } else {
-            message
+            problem_message
         };
         let attempt = fingerprint(copy, storage, &task);
         copy.keeping.failure = failure.map(|message| MaintenanceFailure { attempt, message });
@@ -159,12 +160,13 @@ fn maintain(inputs: &Inputs<'_>, next: &mut Plan, copy: &mut DatasetCopy, storag
 fn fingerprint(copy: &DatasetCopy, storage: &Storage, task: &Maintenance) -> String {
     let mut roots = task.roots.clone();
     roots.sort();
-    let recovered = storage.status.as_ref().and_then(|status| status.recovered_time);
+    let recovered_time = storage.status.as_ref().and_then(|status| status.recovered_time);
     // A task that only deletes files is cheap, so it is also retried whenever the copy's `seen_time` advances.
-    let seen = copy.seen_time.filter(|_| task.imports.is_empty() && task.candidates.is_empty());
-    let verified = copy.verified_time;
+    let only_deletes = task.imports.is_empty() && task.candidates.is_empty();
+    let seen_time = if only_deletes { copy.seen_time } else { None };
+    let verified_time = copy.verified_time;
     let generation = storage.metadata.generation;
-    short_hash(&format!("{roots:?} {} {verified} {generation} {recovered:?} {seen:?}", task.from), 16)
+    short_hash(&format!("{roots:?} {} {verified_time} {generation} {recovered_time:?} {seen_time:?}", task.from), 16)
 }
 
 /// Records the result of a finished maintenance task in its copy. Returns a message if a version could not be imported
@@ -190,29 +192,29 @@ fn finish(status: &DatasetStatus, copy: &mut DatasetCopy, task: &Maintenance, in
 /// version needs, or else searching its files for tagged versions.
 fn due(inputs: &Inputs<'_>, status: &DatasetStatus, copy: &DatasetCopy) -> Option<Maintenance> {
     // Of the versions that have set-aside files, keep those that are still wanted.
-    let mut roots = copy.keeping.written_for.clone();
-    roots.retain(|root| (copy.root == *root || copy.kept.contains(root)) && kept::is_wanted(status, copy, root));
+    let mut wanted_roots = copy.keeping.written_for.clone();
+    wanted_roots.retain(|root| (copy.root == *root || copy.kept.contains(root)) && kept::is_wanted(status, copy, root));
 
     // A handover is (the cluster that does the work, the id of the replaced copy, the roots to import).
-    let mut replaced =
-        status.homes.iter().filter(|old| old.keeping.replaced_by.as_ref().is_some_and(|id| *id == copy.id()));
-    let handover = replaced.find_map(|old| {
-        let imports = outstanding(status, old, copy);
-        if copy.state != CopyState::Ready || old.state == CopyState::Removing || imports.is_empty() {
+    let mut replaced_copies =
+        status.homes.iter().filter(|old_copy| old_copy.keeping.replaced_by.as_ref().is_some_and(|id| *id == copy.id()));
+    let handover = replaced_copies.find_map(|old_copy| {
+        let imports = outstanding(status, old_copy, copy);
+        if copy.state != CopyState::Ready || old_copy.state == CopyState::Removing || imports.is_empty() {
             return None;
         }
-        Some((executor(inputs, old, copy)?, old.id(), imports))
+        Some((executor(inputs, old_copy, copy)?, old_copy.id(), imports))
     });
-    let (cluster, from, imports) = match handover {
+    let (cluster, old_copy_id, imports) = match handover {
         Some(handover) => handover,
-        None if roots != copy.keeping.written_for || copy.keeping.needs_cleanup => {
+        None if wanted_roots != copy.keeping.written_for || copy.keeping.needs_cleanup => {
             (copy.cluster.clone(), String::new(), Vec::new())
         }
         None => return comparison(inputs, status, copy),
     };
-    imports.iter().for_each(|root| kept::add(&mut roots, root));
-    let id = short_hash(&format!("{} {roots:?} {from} {}", copy.id(), inputs.now), 16);
-    Some(Maintenance { id, cluster, roots, from, imports, candidates: Vec::new() })
+    imports.iter().for_each(|root| kept::add(&mut wanted_roots, root));
+    let id = short_hash(&format!("{} {wanted_roots:?} {old_copy_id} {}", copy.id(), inputs.now), 16);
+    Some(Maintenance { id, cluster, roots: wanted_roots, from: old_copy_id, imports, candidates: Vec::new() })
 }
 
 /// The maintenance task that searches a copy's files for tagged versions, without changing any file. `None` if there is
@@ -287,29 +289,32 @@ fn work(
 fn release_replaced(inputs: &Inputs<'_>, status: &mut DatasetStatus) -> Vec<String> {
     let mut problems = Vec::new();
     for index in 0..status.homes.len() {
-        let old = &status.homes[index];
-        if old.state == CopyState::Removing {
+        let old_copy = &status.homes[index];
+        if old_copy.state == CopyState::Removing {
             continue;
         }
-        let Some(id) = &old.keeping.replaced_by else { continue };
-        let successor = status.homes.iter().find(|new| new.id() == *id && new.state != CopyState::Removing);
-        let new = match successor {
-            Some(new) if !inputs.dataset.has_source_in(old) => new,
+        let Some(successor_id) = &old_copy.keeping.replaced_by else { continue };
+        let successor = status
+            .homes
+            .iter()
+            .find(|new_copy| new_copy.id() == *successor_id && new_copy.state != CopyState::Removing);
+        let new_copy = match successor {
+            Some(new_copy) if !inputs.dataset.has_source_in(old_copy) => new_copy,
             _ => {
                 status.homes[index].keeping.replaced_by = None;
                 continue;
             }
         };
-        let roots = outstanding(status, old, new);
-        if !roots.is_empty() && executor(inputs, old, new).is_none() {
+        let missing_roots = outstanding(status, old_copy, new_copy);
+        if !missing_roots.is_empty() && executor(inputs, old_copy, new_copy).is_none() {
             problems.push(format!(
                 "{} stays for {}, because no agent reaches both it and Storage {storage}: run `fluvial migrate {}@VERSION --to {storage}`",
-                old.uri,
-                kept::describe(status, &roots),
+                old_copy.uri,
+                kept::describe(status, &missing_roots),
                 inputs.dataset.metadata.name,
-                storage = new.storage,
+                storage = new_copy.storage,
             ));
-        } else if roots.is_empty() && new.state == CopyState::Ready && inputs.migrations.is_empty() {
+        } else if missing_roots.is_empty() && new_copy.state == CopyState::Ready && inputs.migrations.is_empty() {
             // The copy is retired only while no migration runs, because a migration may be reading it.
             copy_state::retired(&mut status.homes[index]);
         }

@@ -134,8 +134,8 @@ fn can_write_descriptions(inputs: &Inputs<'_>, cluster: &str) -> bool {
 /// Clearing `state.written` makes the next write begin a new series of entries.
 fn record_write_result(inputs: &Inputs<'_>, copy: &DatasetCopy, storage: &Storage, state: &mut DescriptionStatus) {
     if let Some(failure) = &mut state.failure {
-        let has_changed = failure.attempt != attempt(inputs, copy, storage);
-        failure.retry_time.take_if(|time| has_changed || *time <= inputs.now);
+        let have_circumstances_changed = failure.attempt != attempt(inputs, copy, storage);
+        failure.retry_time.take_if(|time| have_circumstances_changed || *time <= inputs.now);
     }
     let Some(write) = state.writing.take() else { return };
     let report = inputs.reports.get(&(write.cluster.clone(), write.assignment.clone())).map(|stored| &stored.report);
@@ -145,26 +145,38 @@ fn record_write_result(inputs: &Inputs<'_>, copy: &DatasetCopy, storage: &Storag
         Some(Report::Claim(report)) => match &report.problem {
             Some(problem) => format!("{}: {}", problem.reason, problem.message),
             // Entries of the series are gone from the Storage, so a new one begins.
-            None if report.is_behind && write.entry.number > 0 => return state.written = None,
+            None if report.is_behind && write.entry.number > 0 => {
+                state.written = None;
+                return;
+            }
             None if report.is_missing => "its claim and its files are gone".to_owned(),
-            None => return (state.written, state.failure) = (Some(write.entry), None),
+            None => {
+                state.written = Some(write.entry);
+                state.failure = None;
+                return;
+            }
         },
         _ if write.deadline <= inputs.now => {
             format!("cluster {} has not written it in {WRITE_TIMEOUT:#}", write.cluster)
         }
         _ if write.entry.basis == basis(inputs, copy) && can_write_descriptions(inputs, &write.cluster) => {
-            return state.writing = Some(write);
+            state.writing = Some(write);
+            return;
         }
-        _ => return state.written = None,
+        _ => {
+            state.written = None;
+            return;
+        }
     };
 
     // Record the failure. The pause before the retry doubles with each one, up to `MAX_RETRY`.
-    let count = state.failure.as_ref().map_or(0, |failure| failure.count);
-    let pause = (FIRST_RETRY * (1 << count.min(16))).min(MAX_RETRY);
+    let earlier_failures = state.failure.as_ref().map_or(0, |failure| failure.count);
+    let pause = (FIRST_RETRY * (1 << earlier_failures.min(16))).min(MAX_RETRY);
     let attempt = attempt(inputs, copy, storage);
     let retry_time = inputs.now.checked_add(pause).ok();
     let message = format!("its description was not written: {message}");
-    state.failure = Some(DescriptionFailure { message, count: count.saturating_add(1), attempt, retry_time });
+    state.failure =
+        Some(DescriptionFailure { message, count: earlier_failures.saturating_add(1), attempt, retry_time });
     state.written = None;
 }
 
@@ -189,16 +201,18 @@ fn begin_write(
     let mut description = Description::of(inputs.dataset, status, copy, &token.claim.path, inputs.now);
     let hash = description.fingerprint(copy.claim.changed_at);
     let basis = basis(inputs, copy);
-    let last = state.written.as_ref().filter(|entry| entry.basis == basis);
-    if last.is_some_and(|entry| entry.hash == hash) {
+    let last_entry = state.written.as_ref().filter(|entry| entry.basis == basis);
+    if last_entry.is_some_and(|entry| entry.hash == hash) {
         return None;
     }
-    let cluster = Some(ownership::executor(inputs, copy, features::DESCRIPTIONS))
-        .filter(|cluster| can_write_descriptions(inputs, cluster))?;
+    let cluster = ownership::executor(inputs, copy, features::DESCRIPTIONS);
+    if !can_write_descriptions(inputs, &cluster) {
+        return None;
+    }
 
     // Append to the current series of entries, or begin a new one if there is none or it is full.
-    let last = last.filter(|entry| entry.number + 1 < SERIES_LENGTH);
-    if last.is_none() {
+    let last_entry = last_entry.filter(|entry| entry.number + 1 < SERIES_LENGTH);
+    if last_entry.is_none() {
         // A series is numbered by the time, so that it sorts after the earlier series even if the copy has left the
         // catalog and was adopted again.
         state.series = (state.series + 1).max(inputs.now.as_millisecond().unsigned_abs());
@@ -207,15 +221,20 @@ fn begin_write(
     if may_be_public(inputs, copy) {
         description.withhold_private_names();
     }
-    let describe = DescribeWork {
+    let describe_work = DescribeWork {
         text: serde_json::to_string(&description).ok()?,
         series: state.series,
-        number: last.map_or(0, |entry| entry.number + 1),
+        number: last_entry.map_or(0, |entry| entry.number + 1),
         roots: description.roots(),
-        written_roots: last.map(|entry| entry.roots.clone()).unwrap_or_default(),
+        written_roots: last_entry.map(|entry| entry.roots.clone()).unwrap_or_default(),
     };
-    let entry =
-        DescriptionEntry { hash, basis, number: describe.number, roots: describe.roots.clone(), time: inputs.now };
+    let entry = DescriptionEntry {
+        hash,
+        basis,
+        number: describe_work.number,
+        roots: describe_work.roots.clone(),
+        time: inputs.now,
+    };
     let request = format!("{} {} describe {} {}", inputs.dataset.metadata.uid, copy.id(), state.series, entry.number);
     // Passes and tags may raise the claim's counter during the write. Any counter is therefore accepted, and only a
     // claim with another owner stops the write.
@@ -226,7 +245,7 @@ fn begin_write(
         target: route::storage_endpoint(storage, Uri::parse(&copy.uri).ok()?),
         preconditions: Preconditions { claim: Some((base, token)), ..Preconditions::default() },
         checks_removal: false,
-        describe: Some(Box::new(describe)),
+        describe: Some(Box::new(describe_work)),
     });
     let deadline = inputs.now.checked_add(WRITE_TIMEOUT).ok()?;
     state.writing = Some(DescriptionWrite { entry, cluster: cluster.clone(), assignment: work.id(), deadline });

@@ -24,7 +24,7 @@ pub(crate) fn plan(inputs: &Inputs<'_>, next: &mut Plan) {
     let mut problems = Vec::new();
     for index in 0..next.status.homes.len() {
         let mut copy = next.status.homes[index].clone();
-        let waits_for = if copy.claim.unconfirmed {
+        let wait_reason = if copy.claim.unconfirmed {
             compare_after_restore(inputs, next, &mut copy)
         } else if copy.claim.has_returned {
             compare_after_return(inputs, next, &mut copy);
@@ -33,7 +33,7 @@ pub(crate) fn plan(inputs: &Inputs<'_>, next: &mut Plan) {
             write_claim(inputs, next, &mut copy);
             None
         };
-        problems.extend(waits_for.map(|why| ("Unconfirmed", why)));
+        problems.extend(wait_reason.map(|why| ("Unconfirmed", why)));
         problems.extend(copy.claim.conflict.clone().map(|why| (Reason::NotOwner.as_str(), why)));
         next.status.homes[index] = copy;
     }
@@ -115,14 +115,15 @@ pub(crate) fn ask<'a>(
         checks_removal,
         describe: None,
     });
-    let reported = if let Some(Report::Claim(report)) = report(inputs, cluster, &work) { Some(report) } else { None };
+    let claim_report =
+        if let Some(Report::Claim(report)) = report(inputs, cluster, &work) { Some(report) } else { None };
     // A removal check stays assigned after its report, because the decision needs the reports on all copies at once.
-    let is_final = reported
+    let is_final = claim_report
         .is_some_and(|report| !checks_removal && !report.problem.as_ref().is_some_and(|problem| problem.retrying));
     if !is_final && inputs.clusters.contains_key(cluster) {
         next.assignments.insert((cluster.to_owned(), WorkById(work)));
     }
-    reported
+    claim_report
 }
 
 /// After a hub restore, has an agent compare a copy's claim with the hub's record. Returns a message while the
@@ -164,16 +165,16 @@ fn compare_after_return(inputs: &Inputs<'_>, next: &mut Plan, copy: &mut Dataset
         return;
     }
     let recovered_time = inputs.storages.get(&copy.storage).and_then(|storage| storage.status.as_ref()?.recovered_time);
-    let id = format!("return {recovered_time:?}");
-    let request = ClaimRequest { id: &id, checks_removal: false };
+    let request_id = format!("return {recovered_time:?}");
+    let request = ClaimRequest { id: &request_id, checks_removal: false };
     let preconditions = preconditions(inputs, &next.status, copy, Preconditions::default());
-    let Some(reported) = ask(inputs, next, &cluster, copy, request, preconditions) else { return };
-    match &reported.problem {
+    let Some(claim_report) = ask(inputs, next, &cluster, copy, request, preconditions) else { return };
+    match &claim_report.problem {
         Some(problem) if problem.reason == Reason::NotOwner => {
-            claims::lose(copy, &problem.message, reported.has_known_files);
+            claims::lose(copy, &problem.message, claim_report.has_known_files);
         }
         Some(_) => return,
-        None if reported.is_behind => {
+        None if claim_report.is_behind => {
             copy_state::distrusted(copy);
             claims::outdate(copy);
             copy.keeping.needs_cleanup = true;
@@ -186,18 +187,19 @@ fn compare_after_return(inputs: &Inputs<'_>, next: &mut Plan, copy: &mut Dataset
 
 /// Has an agent write a copy's changed role or tags to its claim. A pass that begins meanwhile replaces this work.
 fn write_claim(inputs: &Inputs<'_>, next: &mut Plan, copy: &mut DatasetCopy) {
-    let claim = wanted(inputs, &next.status, copy);
-    let hash = claims::hash(&claim);
+    let wanted_claim = wanted(inputs, &next.status, copy);
+    let hash = claims::hash(&wanted_claim);
     let is_busy = copy.keeping.pass.is_some() || copy.state == CopyState::Removing;
-    if is_busy || copy.claim.conflict.is_some() || (hash == copy.claim.recorded && copy.claim.writing.is_none()) {
+    let is_up_to_date = hash == copy.claim.recorded && copy.claim.writing.is_none();
+    if is_busy || copy.claim.conflict.is_some() || is_up_to_date {
         return;
     }
     let cluster = executor(inputs, copy, features::CLAIMS);
     if copy.claim.writing.as_ref().is_none_or(|write| write.hash != hash) {
         // A new write raises the claim's counter, so it waits while maintenance runs or a pass may continue a new copy.
         // Both rely on the counter that they were given.
-        let is_continued = !copy.mirror && copy.state == CopyState::Incomplete;
-        if copy.keeping.maintenance.is_some() || is_continued || !knows_claims(inputs, &cluster) {
+        let may_be_continued = !copy.mirror && copy.state == CopyState::Incomplete;
+        if copy.keeping.maintenance.is_some() || may_be_continued || !knows_claims(inputs, &cluster) {
             return;
         }
         copy.claim.counter += 1;
@@ -206,13 +208,15 @@ fn write_claim(inputs: &Inputs<'_>, next: &mut Plan, copy: &mut DatasetCopy) {
 
     // Keep the write assigned, and record its result once the agent has reported.
     let Some((write, storage)) = copy.claim.writing.clone().zip(inputs.storages.get(&copy.storage)) else { return };
-    let preconditions =
-        Preconditions { claim: claims::token(copy, storage, claim, Some(&write.id)), ..Preconditions::default() };
+    let preconditions = Preconditions {
+        claim: claims::token(copy, storage, wanted_claim, Some(&write.id)),
+        ..Preconditions::default()
+    };
     let request = ClaimRequest { id: &write.id, checks_removal: false };
-    let Some(reported) = ask(inputs, next, &cluster, copy, request, preconditions) else { return };
-    match &reported.problem {
+    let Some(claim_report) = ask(inputs, next, &cluster, copy, request, preconditions) else { return };
+    match &claim_report.problem {
         Some(problem) if problem.reason == Reason::NotOwner => {
-            claims::lose(copy, &problem.message, reported.has_known_files);
+            claims::lose(copy, &problem.message, claim_report.has_known_files);
         }
         Some(_) => {}
         None => {

@@ -40,8 +40,9 @@ fn preconditions(inputs: &Inputs<'_>, status: &DatasetStatus, copy: &DatasetCopy
     let storage = inputs.storages.get(&copy.storage);
     let Some((storage, uri)) = storage.zip(Uri::parse(&copy.uri).ok()) else { return Ok(Preconditions::default()) };
     let leaving_ids: Vec<String> = leaving(status).map(DatasetCopy::id).collect();
-    let own = overlaps::of_dataset(inputs.dataset, inputs.storages);
-    let others = inputs.registry.occupants.iter().filter(|occupant| !occupant.is_of(&meta.namespace, &meta.name));
+    let own_occupants = overlaps::of_dataset(inputs.dataset, inputs.storages);
+    let other_occupants =
+        inputs.registry.occupants.iter().filter(|occupant| !occupant.is_of(&meta.namespace, &meta.name));
     let target = Target {
         endpoint: &route::storage_endpoint(storage, uri),
         cluster: &copy.cluster,
@@ -50,7 +51,7 @@ fn preconditions(inputs: &Inputs<'_>, status: &DatasetStatus, copy: &DatasetCopy
     };
     let preconditions = overlaps::preconditions(
         target,
-        own.iter().filter(|occupant| !leaving_ids.contains(&occupant.copy)).chain(others),
+        own_occupants.iter().filter(|occupant| !leaving_ids.contains(&occupant.copy)).chain(other_occupants),
         inputs.clusters,
     )?;
     Ok(ownership::preconditions(inputs, status, copy, preconditions))
@@ -60,21 +61,22 @@ fn preconditions(inputs: &Inputs<'_>, status: &DatasetStatus, copy: &DatasetCopy
 /// may be removed.
 pub(crate) fn decide(inputs: &Inputs<'_>, next: &mut Plan) {
     let is_scanning = next.assignments.iter().any(|(_, work)| matches!(work.0, Work::Scan(_)));
-    let checked = records::check_removal(inputs.dataset, &mut next.status, inputs.clusters, is_scanning, inputs.now);
-    let Some(PendingRemoval { leaving, requested_time }) = checked else { return };
+    let pending_removal =
+        records::check_removal(inputs.dataset, &mut next.status, inputs.clusters, is_scanning, inputs.now);
+    let Some(PendingRemoval { leaving: leaving_copies, requested_time }) = pending_removal else { return };
     let request_id = format!("removal {requested_time}");
     let mut first_refusal: Option<String> = None;
-    let mut is_answered = true;
-    for copy in &leaving {
+    let mut have_all_answered = true;
+    for copy in &leaving_copies {
         match check(inputs, next, copy, &request_id) {
             Verdict::Allowed => {}
             Verdict::Refused(why) => first_refusal = first_refusal.or(Some(why)),
-            Verdict::Unanswered => is_answered = false,
+            Verdict::Unanswered => have_all_answered = false,
         }
     }
     if let Some(why) = first_refusal {
         records::refuse_removal(&mut next.status, &why);
-    } else if is_answered {
+    } else if have_all_answered {
         records::approve_removal(&mut next.status, inputs.now);
     }
 }
@@ -112,33 +114,33 @@ fn check(inputs: &Inputs<'_>, next: &mut Plan, copy: &DatasetCopy, request_id: &
 ///
 /// If a copy's location turns out to belong to someone else, its files stay and it is listed as untracked.
 pub(crate) fn carry_out(inputs: &Inputs<'_>, next: &mut Plan) {
-    let mut gone = Vec::new();
-    let mut stuck = Vec::new();
-    let retired: Vec<DatasetCopy> =
+    let mut removed_ids = Vec::new();
+    let mut problems = Vec::new();
+    let retired_copies: Vec<DatasetCopy> =
         next.status.homes.iter().filter(|dataset_copy| dataset_copy.state == CopyState::Removing).cloned().collect();
-    for dataset_copy in retired {
+    for dataset_copy in retired_copies {
         match remove(inputs, next, &dataset_copy) {
-            Outcome::Removed => gone.push(dataset_copy.id()),
+            Outcome::Removed => removed_ids.push(dataset_copy.id()),
             Outcome::Refused(why) => {
                 // Semicolons are replaced, because the condition that lists untracked copies uses them as separators.
-                let copy = UntrackedCopy {
+                let untracked_copy = UntrackedCopy {
                     uri: dataset_copy.uri.clone(),
                     reason: Reason::InUse,
                     message: why.replace("; ", ", "),
                 };
-                next.status.add_untracked(vec![copy], inputs.now);
-                gone.push(dataset_copy.id());
+                next.status.add_untracked(vec![untracked_copy], inputs.now);
+                removed_ids.push(dataset_copy.id());
             }
-            Outcome::Waiting(why) => stuck.extend(why),
+            Outcome::Waiting(why) => problems.extend(why),
         }
     }
     next.status
         .homes
-        .retain(|dataset_copy| dataset_copy.state != CopyState::Removing || !gone.contains(&dataset_copy.id()));
-    if stuck.is_empty() {
+        .retain(|dataset_copy| dataset_copy.state != CopyState::Removing || !removed_ids.contains(&dataset_copy.id()));
+    if problems.is_empty() {
         next.status.conditions.retain(|condition| condition.kind != CONDITION);
     } else {
-        condition(inputs, &mut next.status, CONDITION, ConditionStatus::False, "Retrying", &stuck.join("; "));
+        condition(inputs, &mut next.status, CONDITION, ConditionStatus::False, "Retrying", &problems.join("; "));
     }
 }
 

@@ -52,13 +52,17 @@ fn describe(inputs: &Inputs<'_>, next: &mut Plan) -> bool {
     let status = &next.status;
     // A user's rescan also repeats the description, which tries the skipped files again and restores lost blocks.
     let is_by_user = rescan::is_by_user(&status.scan.rescan_handled);
-    let request = if is_by_user { &status.scan.rescan_handled } else { &status.contents.rescan_handled }.clone();
-    let is_due = |version: &&Version| version.contents_root.is_none() || request != status.contents.rescan_handled;
-    let latest = at_sources(inputs, status);
+    let rescan_request = if is_by_user { &status.scan.rescan_handled } else { &status.contents.rescan_handled }.clone();
+    let is_due =
+        |version: &&Version| version.contents_root.is_none() || rescan_request != status.contents.rescan_handled;
+    let latest_version = at_sources(inputs, status);
     // Work that has begun continues with its version. After a failure it switches to the latest version, whose files
     // the sources are more likely to have.
-    let begun = status.contents.describing.filter(|_| latest.is_some() && status.contents.problem.is_empty());
-    let Some(version) = begun.and_then(|number| status.version_numbered(number)).or(latest.filter(is_due)) else {
+    let may_continue = latest_version.is_some() && status.contents.problem.is_empty();
+    let begun_number = if may_continue { status.contents.describing } else { None };
+    let Some(version) =
+        begun_number.and_then(|number| status.version_numbered(number)).or(latest_version.filter(is_due))
+    else {
         next.status.contents.describing = None;
         next.status.contents.problem.clear();
         return false;
@@ -66,7 +70,7 @@ fn describe(inputs: &Inputs<'_>, next: &mut Plan) -> bool {
     let number = version.number;
 
     // Keep the work assigned until it has succeeded, and then record its result in the version.
-    let work = work(inputs, ContentsTask::Describe, version, &version.root, &request);
+    let work = work(inputs, ContentsTask::Describe, version, &version.root, &rescan_request);
     let Some(report) = run(inputs, next, work) else {
         next.status.contents.describing = Some(number);
         return false;
@@ -75,7 +79,7 @@ fn describe(inputs: &Inputs<'_>, next: &mut Plan) -> bool {
         version.contents_root.clone_from(&report.result_root);
     }
     next.status.contents.describing = None;
-    next.status.contents.rescan_handled = request;
+    next.status.contents.rescan_handled = rescan_request;
     true
 }
 
@@ -100,8 +104,9 @@ fn add_digests(inputs: &Inputs<'_>, next: &mut Plan) {
         for version in next.status.versions.iter_mut().filter(|version| version.number == number) {
             version.known_digests = result_root.clone().map(|root| KnownDigests { root, missing: *missing });
         }
-        let left_out = |example| format!("{} no digest, such as {example}", count(*missing, "file has", "files have"));
-        next.status.contents.digests_problem = example.as_ref().map(left_out).unwrap_or_default();
+        let describe_missing =
+            |example| format!("{} no digest, such as {example}", count(*missing, "file has", "files have"));
+        next.status.contents.digests_problem = example.as_ref().map(describe_missing).unwrap_or_default();
     }
     next.status.contents.digests_handled.clone_from(request);
 }
@@ -140,11 +145,11 @@ fn run<'a>(inputs: &Inputs<'a>, next: &mut Plan, work: ContentsWork) -> Option<&
     let failure = report.and_then(|report| report.problem.as_ref());
     *problem(&mut next.status, task) =
         failure.map(|problem| format!("{cluster}: {}", problem.message)).unwrap_or_default();
-    let done = report.filter(|report| report.result_root.is_some());
-    if done.is_none() {
+    let final_report = report.filter(|report| report.result_root.is_some());
+    if final_report.is_none() {
         next.assignments.insert((cluster, WorkById(assignment)));
     }
-    done
+    final_report
 }
 
 /// The cluster that reads the files, or why none can.

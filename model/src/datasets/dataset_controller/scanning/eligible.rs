@@ -5,28 +5,32 @@ use crate::grants::Need;
 use crate::kinds::dataset::annotations;
 use crate::protocol::desired::Endpoint;
 
-/// Keeps in `order` only the clusters that the namespace is granted, and in which it is granted the dataset's folders.
+/// Keeps in `clusters` only those that the namespace is granted, and in which it is granted the dataset's folders.
 ///
 /// # Errors
 /// The missing grant, if no cluster is left.
-pub(crate) fn keep_granted(inputs: &Inputs<'_>, sources: &[Endpoint], order: &mut Vec<String>) -> Result<(), String> {
+pub(crate) fn keep_granted(
+    inputs: &Inputs<'_>,
+    sources: &[Endpoint],
+    clusters: &mut Vec<String>,
+) -> Result<(), String> {
     let scope = inputs.scope();
-    if scope.grants.is_open() || order.is_empty() {
+    if scope.grants.is_open() || clusters.is_empty() {
         return Ok(());
     }
     let is_local = !sources.is_empty() && sources.iter().all(|source| source.uri.is_local());
     // If only one cluster is a real candidate, a refusal can name it.
-    let sole_candidate = order
+    let sole_candidate = clusters
         .first()
-        .filter(|first| order.iter().all(|name| name == *first) || (is_local && is_last_scanner(inputs, first)))
+        .filter(|first| clusters.iter().all(|name| name == *first) || (is_local && is_last_scanner(inputs, first)))
         .cloned();
     // Drop the clusters that the namespace may not use. Those that the hub may not choose by itself go last, unless
     // they scanned last.
-    order.retain(|name| scope.may_use(name, is_local));
-    order.sort_by_cached_key(|name| !scope.may_choose(name) && !is_last_scanner(inputs, name));
+    clusters.retain(|name| scope.may_use(name, is_local));
+    clusters.sort_by_cached_key(|name| !scope.may_choose(name) && !is_last_scanner(inputs, name));
 
     // Drop the clusters in which the namespace is not granted the source folders.
-    let refusal = |cluster: &String| {
+    let folder_refusal = |cluster: &String| {
         let folders = sources
             .iter()
             .filter(|source| source.uri.is_folder() && !scope.is_exempt() && inputs.dataset.cutover().is_none());
@@ -34,9 +38,9 @@ pub(crate) fn keep_granted(inputs: &Inputs<'_>, sources: &[Endpoint], order: &mu
             |source: &Endpoint| Need::Folder { cluster: Some(cluster.clone()), path: source.uri.path().to_owned() };
         scope.lacks(&folders.map(need).collect::<Vec<_>>())
     };
-    let first_refusal = order.first().and_then(refusal);
-    order.retain(|name| refusal(name).is_none());
-    if order.is_empty() {
+    let first_refusal = clusters.first().and_then(folder_refusal);
+    clusters.retain(|name| folder_refusal(name).is_none());
+    if clusters.is_empty() {
         Err(first_refusal.unwrap_or_else(|| scope.refusal(sole_candidate.as_deref())))
     } else {
         Ok(())

@@ -18,11 +18,11 @@ pub(crate) fn record(inputs: &Inputs<'_>, status: &mut DatasetStatus) {
         let Report::Cache(report) = &stored.report else { continue };
         // Only a failed read of the version last seen at the sources reveals a change. Other versions are already known
         // to differ from the sources.
-        let has_met_change = report.failed_read.as_ref().is_some_and(|read| {
+        let has_seen_change = report.failed_read.as_ref().is_some_and(|read| {
             read.problem.reason == Reason::SourceChanged
                 && status.version_at_sources().is_some_and(|version| version.has_root(&read.root))
         });
-        if has_met_change {
+        if has_seen_change {
             requests.push(format!("{cluster}:changed:{}", status.version));
         }
         if !report.rescan_requested.is_empty() {

@@ -213,10 +213,13 @@ fn record(inputs: &Inputs<'_>, next: &mut Plan, scan: &ScanWork, outcome: Outcom
             notes.extend(misspelt_options(&dataset.spec));
             not_scanned(inputs, status, scanned::SOURCE_UNREADABLE, &notes.join("; "));
         }
-        Outcome::Running { notes } => show_wait(inputs, status, &notes.join("; "), false),
+        Outcome::Running { notes } => {
+            let is_folder_away = false;
+            show_wait(inputs, status, &notes.join("; "), is_folder_away);
+        }
         Outcome::Unassigned => {
-            let with_folder = folders::clusters(dataset, inputs.clusters, &BTreeSet::new()).unwrap_or_default();
-            if let Some(cluster) = with_folder.first() {
+            let folder_clusters = folders::clusters(dataset, inputs.clusters, &BTreeSet::new()).unwrap_or_default();
+            if let Some(cluster) = folder_clusters.first() {
                 let message = format!("waiting for cluster {cluster}, which has the dataset's folder");
                 let is_folder_away = true;
                 show_wait(inputs, status, &message, is_folder_away);
@@ -244,8 +247,8 @@ fn record_version(
     report: &ScanReport,
 ) {
     let dataset = inputs.dataset;
-    let was_known = has_current_version(dataset, status);
-    let is_unchanged = was_known && [&status.scanned_root, &status.root].contains(&&Some(version.root.clone()));
+    let had_version = has_current_version(dataset, status);
+    let is_unchanged = had_version && [&status.scanned_root, &status.root].contains(&&Some(version.root.clone()));
     if !is_unchanged {
         if report.has_rewrites {
             versions::record_rewrite(status);
@@ -259,9 +262,9 @@ fn record_version(
     // Record what else the scan has found.
     status.scanned_root = Some(version.root.clone());
     if report.known_digests.is_some() {
-        let number = status.version_at_sources().map(|scanned| scanned.number);
-        if let Some(scanned) = status.versions.iter_mut().find(|version| Some(version.number) == number) {
-            scanned.known_digests.clone_from(&report.known_digests);
+        let number = status.version_at_sources().map(|scanned_version| scanned_version.number);
+        if let Some(scanned_version) = status.versions.iter_mut().find(|version| Some(version.number) == number) {
+            scanned_version.known_digests.clone_from(&report.known_digests);
         }
     }
     status.top_mode = report.top_mode;
@@ -270,7 +273,7 @@ fn record_version(
     folders::record(dataset, status, &cluster, &report.folders);
 
     // Update the conditions. Sources have newly appeared if the scan before their first version had failed.
-    let has_appeared = !was_known && rescan::failure(status).is_some();
+    let has_appeared = !had_version && rescan::failure(status).is_some();
     let separator = if report.skipped.is_empty() { "" } else { "; " };
     let message = format!("listed by {cluster}{separator}{}", report.skipped);
     condition(inputs, status, scanned::CONDITION, ConditionStatus::True, "Listed", &message);

@@ -19,27 +19,27 @@ use crate::tenancy::{detached, folders};
 /// If no cluster is granted, if the sources need an identity that no cluster lends, or if the cluster with their folder
 /// or claim was removed.
 pub(crate) fn in_order(inputs: &Inputs<'_>, sources: &[Endpoint]) -> Result<Vec<String>, String> {
-    let mut order = candidates(inputs, sources)?;
-    eligible::keep_granted(inputs, sources, &mut order)?;
+    let mut clusters = candidates(inputs, sources)?;
+    eligible::keep_granted(inputs, sources, &mut clusters)?;
     // Drop the clusters that do not lend the namespace the cloud identity that the sources need.
     let refusal = |name: &String| lending::refusal(inputs.clusters, name, sources, Access::Read);
-    let first_refusal = order.first().and_then(refusal);
-    order.retain(|name| refusal(name).is_none());
-    if order.is_empty()
+    let first_refusal = clusters.first().and_then(refusal);
+    clusters.retain(|name| refusal(name).is_none());
+    if clusters.is_empty()
         && let Some(why) = first_refusal
     {
         return Err(format!("{}: {why}", Reason::IdentityNotLent));
     }
-    eligible::avoid_tainted(inputs, sources, &mut order);
+    eligible::avoid_tainted(inputs, sources, &mut clusters);
 
     // Keep only connected clusters, each once.
-    let mut seen = BTreeSet::new();
-    order.retain(|name| {
+    let mut seen_names = BTreeSet::new();
+    clusters.retain(|name| {
         let state = inputs.clusters.get(name).map(Cluster::state);
-        matches!(state, Some(ClusterState::Ready | ClusterState::Suspect)) && seen.insert(name.clone())
+        matches!(state, Some(ClusterState::Ready | ClusterState::Suspect)) && seen_names.insert(name.clone())
     });
-    old_agents::try_last(inputs, &mut order);
-    Ok(order)
+    old_agents::try_last(inputs, &mut clusters);
+    Ok(clusters)
 }
 
 /// The clusters that can have the files, whatever their state and grants.
@@ -56,23 +56,27 @@ fn candidates(inputs: &Inputs<'_>, sources: &[Endpoint]) -> Result<Vec<String>, 
         return Err(why);
     }
     let last_scanner = dataset.status.as_ref().and_then(|status| status.source_cluster.clone());
-    // `owners` are the clusters of the Storages that contain the sources. `with_folder` is set if a source folder ties
+    // `storage_clusters` have the Storages that contain the sources. `folder_clusters` is set if a source folder ties
     // the scan to certain clusters.
-    let owners = route::owners(sources, inputs.storages);
-    let mut with_folder = folders::clusters(dataset, inputs.clusters, &owners);
-    if with_folder.is_none() && is_cut_over && sources.iter().any(|source| source.uri.is_local()) {
-        with_folder = last_scanner.clone().map(|cluster| vec![cluster]);
+    let storage_clusters = route::owners(sources, inputs.storages);
+    let mut folder_clusters = folders::clusters(dataset, inputs.clusters, &storage_clusters);
+    if folder_clusters.is_none() && is_cut_over && sources.iter().any(|source| source.uri.is_local()) {
+        folder_clusters = last_scanner.clone().map(|cluster| vec![cluster]);
     }
-    match with_folder {
+    match folder_clusters {
         Some(names) if names.iter().any(|name| inputs.clusters.contains_key(name)) => Ok(names),
-        Some(gone) => Err(format!(
+        Some(missing_names) => Err(format!(
             "the folder is in cluster {}, which does not exist; if another has the same files, name it with `fluvial dataset \
              set-source --cluster`",
-            gone.join(", ")
+            missing_names.join(", ")
         )),
-        None if owners.is_empty() => Ok(last_scanner.into_iter().chain(inputs.clusters.keys().cloned()).collect()),
-        None => {
-            Ok(last_scanner.filter(|name| owners.contains(name)).into_iter().chain(owners.iter().cloned()).collect())
+        None if storage_clusters.is_empty() => {
+            Ok(last_scanner.into_iter().chain(inputs.clusters.keys().cloned()).collect())
         }
+        None => Ok(last_scanner
+            .filter(|name| storage_clusters.contains(name))
+            .into_iter()
+            .chain(storage_clusters.iter().cloned())
+            .collect()),
     }
 }
