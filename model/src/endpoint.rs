@@ -294,14 +294,14 @@ pub(crate) fn secrets(
     namespace: &str,
     own_namespace_only: bool,
 ) -> BTreeMap<String, SecretKeySelector> {
-    let named = options.iter().map(|option| {
+    let references = options.iter().map(|option| {
         let mut reference = option.value_from.secret_key_ref.clone();
         if own_namespace_only || reference.namespace.is_empty() {
             namespace.clone_into(&mut reference.namespace);
         }
         (option.name.clone(), reference)
     });
-    dialect::translate(scheme, named)
+    dialect::translate(scheme, references)
 }
 
 /// The endpoint for a URI inside a Storage.
@@ -332,12 +332,11 @@ pub(crate) fn copy_endpoint(copy: &DatasetCopy, storage: &Storage) -> Option<End
 /// The mounts of a dataset, as an agent opens them. Secrets come from the dataset's own namespace, or after a
 /// cutover from the Storage.
 pub fn mount_endpoints(dataset: &Dataset) -> Vec<Endpoint> {
+    let own_namespace_only = dataset.cutover().is_none();
+    let secret_namespace = if own_namespace_only { dataset.metadata.namespace.as_str() } else { "default" };
     let endpoint = |(mount, uri): (Mount, Uri)| Endpoint {
         path: mount.tree_path().to_owned(),
-        secrets: match dataset.cutover() {
-            Some(_) => secrets(uri.scheme(), &mount.encrypt_options, "default", false),
-            None => secrets(uri.scheme(), &mount.encrypt_options, &dataset.metadata.namespace, true),
-        },
+        secrets: secrets(uri.scheme(), &mount.encrypt_options, secret_namespace, own_namespace_only),
         options: dialect::options(uri.scheme(), &mount.options),
         filter: mount.filter(),
         identity: Identity::asked(&uri, &mount.options, || source_borrower(&dataset.metadata, dataset)),

@@ -63,16 +63,16 @@ pub const NATIVE_FIELDS: &[&str] =
 
 /// The state of an assigned engine, for the Dataset's status.
 pub fn status(cluster: &str, work: &EngineWork, report: Option<&EngineReport>) -> EngineStatus {
-    let starting = EngineReport::default();
-    let report = report.filter(|report| report.engine == work.engine).unwrap_or(&starting);
+    let empty_report = EngineReport::default();
+    let report = report.filter(|report| report.engine == work.engine).unwrap_or(&empty_report);
     let usages = || report.nodes.iter().filter_map(|node| node.usage.as_ref());
-    let waiting = report.waiting_for(work);
+    let wait_reason = report.waiting_for(work);
     EngineStatus {
         cluster: cluster.to_owned(),
         name: work.engine.clone(),
         version: usages().map(|usage| usage.version.clone()).max().unwrap_or_default(),
-        ready: waiting.is_none(),
-        message: waiting.unwrap_or_default(),
+        ready: wait_reason.is_none(),
+        message: wait_reason.unwrap_or_default(),
         source: definition(&work.engine).is_some_and(|engine| matches!(engine.sources, Sources::Own(_))),
         desired_workers: work.replicas(),
         ready_workers: report.ready_workers(),
@@ -112,10 +112,13 @@ pub fn summary(engines: &[EngineStatus], fallbacks: &[String]) -> Summary {
     let describe = |engine: &EngineStatus| {
         let EngineStatus { name, version, cluster, message, .. } = engine;
         let name = format!("{name} {version}");
-        let state = match definition(&engine.name).map(|definition| definition.access) {
-            _ if !engine.ready => format!("is not ready: {message}"),
-            Some(Access::Cached) => "is the source of the native cache".to_owned(),
-            _ => "serves the dataset".to_owned(),
+        let access = definition(&engine.name).map(|definition| definition.access);
+        let state = if !engine.ready {
+            format!("is not ready: {message}")
+        } else if access == Some(Access::Cached) {
+            "is the source of the native cache".to_owned()
+        } else {
+            "serves the dataset".to_owned()
         };
         let is_proprietary = PROPRIETARY.iter().any(|(_, known)| *known == engine.name);
         let caveat = if is_proprietary { " (Fluvial was never tested against its real servers)" } else { "" };

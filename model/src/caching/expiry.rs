@@ -49,7 +49,7 @@ pub fn apply(inputs: &Inputs<'_>, status: &mut PlacementStatus) -> Option<Timest
     // An expired Placement stays expired, unless its expiry time is far in the future, which means that a wrong clock
     // has been corrected since.
     if let Some(previous) =
-        previous.filter(|status| status.expired_at.is_some_and(|at| at <= after(now, REFRESH_INTERVAL)))
+        previous.filter(|status| status.expired_at.is_some_and(|time| time <= after(now, REFRESH_INTERVAL)))
     {
         *status = PlacementStatus { datasets: status.datasets, ..previous.clone() };
         return None;
@@ -60,13 +60,15 @@ pub fn apply(inputs: &Inputs<'_>, status: &mut PlacementStatus) -> Option<Timest
     let may_idle = status.datasets > 0 && !status.clusters.is_empty();
     let idle_limit = if may_idle { placement.expire_after_idle() } else { None };
     status.idle_since = if idle_limit.is_some() {
-        let unchanged = previous.filter(|other| other.clusters == status.clusters && other.datasets >= status.datasets);
-        let since = unchanged.and_then(|status| status.idle_since).unwrap_or(now);
+        let unchanged_status =
+            previous.filter(|other| other.clusters == status.clusters && other.datasets >= status.datasets);
+        let since = unchanged_status.and_then(|status| status.idle_since).unwrap_or(now);
         Some(whole_seconds(since.max(inputs.last_active.unwrap_or(since)).min(now)))
     } else {
         None
     };
-    let idle_end = status.idle_since.zip(idle_limit).map(|(at, limit)| after(at, limit.max(MIN_IDLE) + REPORT_DELAY));
+    let idle_end =
+        status.idle_since.zip(idle_limit).map(|(time, limit)| after(time, limit.max(MIN_IDLE) + REPORT_DELAY));
     status.expires_at = placement.spec.expires_at.into_iter().chain(idle_end).min();
 
     // Decide whether the Placement expires now, by its date or by being idle. Return early if neither is due.
@@ -84,8 +86,8 @@ pub fn apply(inputs: &Inputs<'_>, status: &mut PlacementStatus) -> Option<Timest
             status.conditions.retain(|condition| condition.kind != EXPIRED);
             // After a clock jump, an expiry may be due by `now` but not yet by `deletion_time`. It is then checked
             // again after a short delay.
-            let due = status.expires_at.map(|at| if at <= now { after(now, REPORT_DELAY) } else { at });
-            return due.into_iter().chain(idle_end.map(|_| after(now, REFRESH_INTERVAL))).min();
+            let next_check = status.expires_at.map(|time| if time <= now { after(now, REPORT_DELAY) } else { time });
+            return next_check.into_iter().chain(idle_end.map(|_| after(now, REFRESH_INTERVAL))).min();
         };
 
     // Record the outcome. If an obstacle has prevented the expiry, check again shortly.

@@ -143,16 +143,20 @@ pub fn assign_exclusive_nodes(nodes: &mut [Node], before: &[Node], by_dataset: &
 
 /// Assigns free, eligible nodes to a dataset up to its replica count.
 fn assign_nodes(nodes: &mut [Node], uid: &str, requirements: &WorkerRequirements, is_allowed: impl Fn(&Node) -> bool) {
-    let assigned = nodes.iter().filter(|node| node.only.as_deref() == Some(uid)).count();
-    let missing = requirements.replicas.map(|replicas| replicas.saturating_sub(assigned));
-    let free: Vec<Node> = nodes.iter().filter(|node| node.only.is_none() && is_allowed(node)).cloned().collect();
-    let requirements =
-        WorkerRequirements { replicas: missing, exclusive: false, rule: requirements.rule.clone(), named: None };
-    let chosen: BTreeSet<&str> =
-        workers(&free, uid, &requirements).into_iter().map(|node| node.name.as_str()).collect();
+    let assigned_count = nodes.iter().filter(|node| node.only.as_deref() == Some(uid)).count();
+    let missing_replicas = requirements.replicas.map(|replicas| replicas.saturating_sub(assigned_count));
+    let free_nodes: Vec<Node> = nodes.iter().filter(|node| node.only.is_none() && is_allowed(node)).cloned().collect();
+    let requirements = WorkerRequirements {
+        replicas: missing_replicas,
+        exclusive: false,
+        rule: requirements.rule.clone(),
+        named: None,
+    };
+    let chosen_names: BTreeSet<&str> =
+        workers(&free_nodes, uid, &requirements).into_iter().map(|node| node.name.as_str()).collect();
     nodes
         .iter_mut()
-        .filter(|node| chosen.contains(node.name.as_str()))
+        .filter(|node| chosen_names.contains(node.name.as_str()))
         .for_each(|node| node.only = Some(uid.to_owned()));
 }
 
@@ -163,15 +167,15 @@ fn compare_scores((score_a, a): &(f64, &Node), (score_b, b): &(f64, &Node)) -> O
 
 /// A node's weighted rendezvous hashing score for one range of a file. The node with the highest score owns the range.
 #[allow(clippy::cast_precision_loss, reason = "the weight and the hash are used as fractions")]
-fn score(name: &str, weight: u64, file: &[u8; 32], range: u64) -> f64 {
-    let mut hasher = blake3::Hasher::new_keyed(file);
-    hasher.update(&range.to_le_bytes());
-    hasher.update(name.as_bytes());
+fn score(node_name: &str, weight: u64, file_key: &[u8; 32], range_index: u64) -> f64 {
+    let mut hasher = blake3::Hasher::new_keyed(file_key);
+    hasher.update(&range_index.to_le_bytes());
+    hasher.update(node_name.as_bytes());
     let hash = hasher.finalize();
-    let mut first = [0; 8];
-    first.copy_from_slice(&hash.as_bytes()[..8]);
+    let mut hash_prefix = [0; 8];
+    hash_prefix.copy_from_slice(&hash.as_bytes()[..8]);
     // 53 bits of the hash, plus a half, give a fraction strictly between 0 and 1.
-    let fraction = ((u64::from_le_bytes(first) >> 11) as f64 + 0.5) / (1u64 << 53) as f64;
+    let fraction = ((u64::from_le_bytes(hash_prefix) >> 11) as f64 + 0.5) / (1u64 << 53) as f64;
     -(weight as f64) / fraction.ln()
 }
 

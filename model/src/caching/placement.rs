@@ -31,17 +31,23 @@ impl Decision {
             return self.reasons.clone();
         }
         let is_chosen = |name: &&String| self.clusters.binary_search(name).is_ok();
-        let (chosen, rejected): (Vec<&String>, Vec<&String>) = self.reasons.keys().partition(is_chosen);
-        let named = rejected.iter().chain(&chosen).take(max).map(|name| ((*name).clone(), self.reasons[*name].clone()));
-        let mut reported: BTreeMap<String, String> = named.collect();
+        let (chosen_clusters, rejected_clusters): (Vec<&String>, Vec<&String>) =
+            self.reasons.keys().partition(is_chosen);
+        let first_reasons = rejected_clusters
+            .iter()
+            .chain(&chosen_clusters)
+            .take(max)
+            .map(|name| ((*name).clone(), self.reasons[*name].clone()));
+        let mut shown_reasons: BTreeMap<String, String> = first_reasons.collect();
         // Rejected clusters were listed first, so the chosen ones got only the entries that were left.
-        let omitted_chosen = chosen.len() - max.saturating_sub(rejected.len()).min(chosen.len());
-        let omitted_rejected = rejected.len().saturating_sub(max);
-        reported.insert(
+        let omitted_chosen =
+            chosen_clusters.len() - max.saturating_sub(rejected_clusters.len()).min(chosen_clusters.len());
+        let omitted_rejected = rejected_clusters.len().saturating_sub(max);
+        shown_reasons.insert(
             "*".to_owned(),
             format!("{omitted_chosen} more clusters are chosen, {omitted_rejected} more are not"),
         );
-        reported
+        shown_reasons
     }
 }
 
@@ -84,7 +90,7 @@ pub fn place<'a>(
             None => candidates.push(cluster),
         }
     }
-    let desired = choice.count.map_or(candidates.len(), |n| usize::try_from(n).unwrap_or(usize::MAX));
+    let desired_count = choice.count.map_or(candidates.len(), |n| usize::try_from(n).unwrap_or(usize::MAX));
     // A cluster that has been Unreachable past the grace period keeps its cache. It is removed from `candidates`, so
     // that another cluster is chosen in addition.
     if let Some(failover) = &failover {
@@ -101,12 +107,12 @@ pub fn place<'a>(
         });
     }
 
-    // Choose the `desired` best-ranked candidates.
+    // Choose the `desired_count` best-ranked candidates.
     let spread_label = spread_label(&choice.spread_by);
-    let eligible = candidates.len();
+    let eligible_count = candidates.len();
     for (position, (cluster, domain)) in ranked(candidates, spread_label, &previous).into_iter().enumerate() {
         let has_cache = previous.contains(cluster.metadata.name.as_str());
-        if position < desired {
+        if position < desired_count {
             let reason = chosen_reason(cluster, spread_label, domain);
             decision.keep(cluster, reason);
             continue;
@@ -117,14 +123,14 @@ pub fn place<'a>(
             Some(failover) if has_cache && failover.grace_period_end(cluster) > failover.now => {
                 decision.requeue_by(failover.grace_period_end(cluster));
                 let reason = format!(
-                    "keeps its cache until it has been {} for {:#}, although {desired} others are enough",
+                    "keeps its cache until it has been {} for {:#}, although {desired_count} others are enough",
                     cluster.state().as_str(),
                     failover.after
                 );
                 decision.keep(cluster, reason);
             }
             _ => {
-                let reason = format!("not chosen: eligible, but only {desired} of {eligible} are needed");
+                let reason = format!("not chosen: eligible, but only {desired_count} of {eligible_count} are needed");
                 decision.reasons.insert(cluster.metadata.name.clone(), reason);
             }
         }
@@ -148,27 +154,28 @@ fn rank<'a>(cluster: &'a Cluster, previous: &BTreeSet<&str>) -> Rank<'a> {
 /// The clusters in the order in which they are chosen, each with its failure domain. The next cluster always comes from
 /// the domain that has had the fewest chosen so far.
 fn ranked<'a>(
-    fitting: Vec<&'a Cluster>,
-    label: Option<&str>,
-    previous: &BTreeSet<&str>,
+    candidates: Vec<&'a Cluster>,
+    spread_label: Option<&str>,
+    previous_clusters: &BTreeSet<&str>,
 ) -> Vec<(&'a Cluster, &'a str)> {
     let mut domains: BTreeMap<&str, Vec<&Cluster>> = BTreeMap::new();
-    for cluster in &fitting {
-        let domain = label.and_then(|label| cluster.labels().get(label)).map_or("", String::as_str);
+    for cluster in &candidates {
+        let domain = spread_label.and_then(|label| cluster.labels().get(label)).map_or("", String::as_str);
         domains.entry(domain).or_default().push(cluster);
     }
     // A min-heap with one entry for each domain: (clusters taken from it, rank of its best remaining cluster, name).
-    let mut heads = BinaryHeap::new();
+    let mut domain_queue = BinaryHeap::new();
     for (domain, clusters) in &mut domains {
         // Sort the best one last, so that `pop` returns it.
-        clusters.sort_by_cached_key(|cluster| Reverse(rank(cluster, previous)));
-        heads.extend(clusters.last().map(|best| Reverse((0_usize, rank(best, previous), *domain))));
+        clusters.sort_by_cached_key(|cluster| Reverse(rank(cluster, previous_clusters)));
+        domain_queue.extend(clusters.last().map(|best| Reverse((0_usize, rank(best, previous_clusters), *domain))));
     }
-    let mut order = Vec::with_capacity(fitting.len());
-    while let Some(Reverse((used, _, domain))) = heads.pop() {
+    let mut order = Vec::with_capacity(candidates.len());
+    while let Some(Reverse((taken_count, _, domain))) = domain_queue.pop() {
         let clusters = domains.entry(domain).or_default();
         order.extend(clusters.pop().map(|cluster| (cluster, domain)));
-        heads.extend(clusters.last().map(|best| Reverse((used + 1, rank(best, previous), domain))));
+        domain_queue
+            .extend(clusters.last().map(|best| Reverse((taken_count + 1, rank(best, previous_clusters), domain))));
     }
     order
 }

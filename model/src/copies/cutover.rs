@@ -64,7 +64,7 @@ pub(crate) fn reconcile(status: &mut DatasetStatus, storages: &BTreeMap<String, 
     let Some(storage) = storages.get(&cutover.storage) else { return };
     let is_recorded = status.homes.iter().any(|copy| is_mirror(cutover, copy));
     // A Storage that was created before the cutover is the original one, not a new one with the same name.
-    let is_same_storage = |created| cutover.time.duration_since(created) > CREATION_TIME_PRECISION;
+    let is_same_storage = |creation_time| cutover.time.duration_since(creation_time) > CREATION_TIME_PRECISION;
     if !is_recorded && storage.metadata.creation_timestamp.is_some_and(is_same_storage) {
         // The Storage still exists but the mirror's record is gone, which only a transfer to another dataset causes.
         end(status);

@@ -197,14 +197,15 @@ impl Description {
         let spec = &dataset.spec;
         let active_cutover = dataset.cutover();
         let sources = sources_of(spec);
-        let lacks_options = spec.mounts.iter().zip(&sources).any(|(mount, described)| {
+        let lacks_options = spec.mounts.iter().zip(&sources).any(|(mount, described_source)| {
             let mount = spec.with_shared_options(mount);
-            !mount.encrypt_options.is_empty() || mount.options.len() > described.options.len()
+            !mount.encrypt_options.is_empty() || mount.options.len() > described_source.options.len()
         });
         // The cluster of the spec's sources is the one in which a source folder was found. Failing that, it is the
         // cluster that reads the sources, or read them before the cutover.
-        let reader = active_cutover.map_or(&status.source_cluster, |cutover| &cutover.previous_cluster);
-        let reader = status.source_folders.first().map(|folder| folder.cluster.clone()).or_else(|| reader.clone());
+        let reading_cluster = active_cutover.map_or(&status.source_cluster, |cutover| &cutover.previous_cluster);
+        let source_cluster =
+            status.source_folders.first().map(|folder| folder.cluster.clone()).or_else(|| reading_cluster.clone());
         let is_described = |version: &&Version| {
             !version.tags.is_empty() || version.root == copy.root || copy.kept.contains(&version.root)
         };
@@ -221,7 +222,7 @@ impl Description {
             access_modes: spec.access_modes.clone(),
             sources,
             lacks_options,
-            source_cluster: if has_local_source { reader } else { None },
+            source_cluster: if has_local_source { source_cluster } else { None },
             cutover: active_cutover.cloned(),
             cutover_cluster: if is_cut_over_to_folder { status.source_cluster.clone() } else { None },
             versions: status.versions.iter().filter(is_described).cloned().collect(),
@@ -287,11 +288,12 @@ impl Description {
             self.versions.iter().map(|version| (version.number, &version.root, &version.tags)).collect();
         let copy = DescribedCopy { verified_time: Timestamp::UNIX_EPOCH, counter: changed_at, ..self.copy.clone() };
         let settings = (&self.labels, &self.annotations, &self.access_modes, &self.sources, &self.source_cluster);
-        let all = serde_json::json!([settings, self.cutover, self.cutover_cluster, self.rollback, versions, copy]);
+        let hashed_fields =
+            serde_json::json!([settings, self.cutover, self.cutover_cluster, self.rollback, versions, copy]);
         let restore_points =
             self.versions.iter().filter_map(|version| Some((version.number, version.restore_point?.keep_seconds)));
         let restore_points: String = restore_points.map(|point| format!("{point:?}")).collect();
-        short_hash(&format!("{all}{restore_points}"), 16)
+        short_hash(&format!("{hashed_fields}{restore_points}"), 16)
     }
 
     /// The roots of the manifests that are stored with the description, starting with the copy's own.
@@ -322,12 +324,11 @@ impl Description {
         ];
         let copy_rule = Some(&self.copy.rule).filter(|rule| !rule.is_empty());
         let cluster_names = clusters.map(|name| ("cluster", NameRule::Dns1123Subdomain, name));
-        for (what, rule, name) in names
-            .into_iter()
-            .chain(cluster_names)
-            .chain(copy_rule.map(|name| ("rule", NameRule::Dns1123Subdomain, name)))
-        {
-            rule.problem(name).map_or(Ok(()), |why| Err(format!("the {what} \"{}\" {why}", printable(name))))?;
+        let rule_name = copy_rule.map(|name| ("rule", NameRule::Dns1123Subdomain, name));
+        for (what, name_rule, name) in names.into_iter().chain(cluster_names).chain(rule_name) {
+            if let Some(why) = name_rule.problem(name) {
+                return Err(format!("the {what} \"{}\" {why}", printable(name)));
+            }
         }
 
         // Check the uids and the number of sources.
@@ -381,14 +382,14 @@ impl Description {
     /// Checks the part of the description that is about the copy: its path, its directory of kept files, its state and
     /// its roots.
     fn check_copy(&self) -> Result<(), String> {
-        let DescribedCopy { path, area, state, is_source, mirror, kept, .. } = &self.copy;
-        let is_inside = RelativePath::parse(path).is_ok_and(|parsed| {
+        let DescribedCopy { path, area: kept_directory, state, is_source, mirror, kept, .. } = &self.copy;
+        let is_valid_path = RelativePath::parse(path).is_ok_and(|parsed| {
             !parsed.is_root() && parsed.as_str() == path && parsed.components().all(|name| name != kept::DIRECTORY)
         });
-        require(is_inside, || format!("\"{}\" is not a path that a copy may have", printable(path)))?;
+        require(is_valid_path, || format!("\"{}\" is not a path that a copy may have", printable(path)))?;
         // The hub names this directory with a hash of 16 hex digits.
-        require(area.len() == 16 && area.bytes().all(|byte| byte.is_ascii_hexdigit()), || {
-            format!("\"{}\" is not the name of a directory of kept files", printable(area))
+        require(kept_directory.len() == 16 && kept_directory.bytes().all(|byte| byte.is_ascii_hexdigit()), || {
+            format!("\"{}\" is not the name of a directory of kept files", printable(kept_directory))
         })?;
         require(*state != CopyState::Removing, || "the copy was being removed".to_owned())?;
         require(!is_source || (*mirror && self.cutover.is_some()), || "it is a source without a cutover".to_owned())?;

@@ -70,7 +70,10 @@ pub fn sources(dataset: &Dataset) -> Vec<Occupant> {
     let status = dataset.status.as_ref();
     let named_clusters: Vec<&str> = annotations::source_clusters(meta).collect();
     // A folder that a command has registered is on the machine of that command.
-    let only_cluster = if let ([only], true) = (&named_clusters[..], is_registered(meta)) { Some(*only) } else { None };
+    let only_cluster = match named_clusters[..] {
+        [cluster] if is_registered(meta) => Some(cluster),
+        _ => None,
+    };
     let occupant = |endpoint: Endpoint| {
         let uri = endpoint.uri.to_string();
         let folder = status.iter().flat_map(|status| &status.source_folders).find(|folder| folder.uri == uri);
@@ -183,20 +186,27 @@ pub fn source_places(dataset: &Dataset, status: &DatasetStatus) -> Vec<Place> {
     mount_endpoints(dataset).iter().filter_map(|source| source.place(cluster)).collect()
 }
 
-/// Sets or clears the condition which warns that a dataset's source lies in another dataset's mirror. `nearby` lists
-/// the datasets with a copy that may contain one of the sources.
-pub fn note_mirrored_source(dataset: &Dataset, status: &mut DatasetStatus, nearby: &[Dataset], now: Timestamp) {
+/// Sets or clears the condition which warns that a dataset's source lies in another dataset's mirror. `nearby_datasets`
+/// lists the datasets with a copy that may contain one of the sources.
+pub fn note_mirrored_source(
+    dataset: &Dataset,
+    status: &mut DatasetStatus,
+    nearby_datasets: &[Dataset],
+    now: Timestamp,
+) {
     let meta = &dataset.metadata;
     let places = source_places(dataset, status);
-    let has_source = |copy: &DatasetCopy| {
-        is_established_mirror(copy) && copy.place().is_some_and(|own| places.iter().any(|place| own.contains(place)))
+    let mirrors_over_source = |copy: &DatasetCopy| {
+        is_established_mirror(copy)
+            && copy.place().is_some_and(|copy_place| places.iter().any(|place| copy_place.contains(place)))
     };
-    let mut others = nearby.iter().filter(|other| other.metadata.uid != meta.uid);
-    let owner = others.find(|other| other.status.iter().flat_map(|status| &status.homes).any(has_source));
+    let mut other_datasets = nearby_datasets.iter().filter(|other| other.metadata.uid != meta.uid);
+    let owner =
+        other_datasets.find(|other| other.status.iter().flat_map(|status| &status.homes).any(mirrors_over_source));
     let Some(Dataset { metadata: owner, .. }) = owner else {
         return status.conditions.retain(|condition| condition.kind != SOURCE_IS_MIRROR);
     };
-    let whose = if owner.namespace == meta.namespace {
+    let owner_text = if owner.namespace == meta.namespace {
         format!("dataset {}", owner.name)
     } else {
         "a dataset in another namespace".to_owned()
@@ -206,7 +216,7 @@ pub fn note_mirrored_source(dataset: &Dataset, status: &mut DatasetStatus, nearb
         status: ConditionStatus::True,
         observed_generation: meta.generation,
         reason: "Mirrored".to_owned(),
-        message: format!("its source is a mirror of {whose}, whose syncs replace and remove files there"),
+        message: format!("its source is a mirror of {owner_text}, whose syncs replace and remove files there"),
         last_transition_time: now,
     };
     set_condition(&mut status.conditions, condition);
@@ -245,8 +255,10 @@ pub fn preconditions<'a>(
         let owner = || occupant.describe(target);
         // Refuse a certain overlap, and skip an impossible one. Otherwise choose what the agent compares with the
         // target: an endpoint to open, a known location, or both.
-        let (endpoint, place) = match (target_place.overlap(&place), target_place.kind) {
-            _ if target_place.kind != place.kind || occupant.excludes(&place, &target_place) => continue,
+        if target_place.kind != place.kind || occupant.excludes(&place, &target_place) {
+            continue;
+        }
+        let (endpoint, known_place) = match (target_place.overlap(&place), target_place.kind) {
             (Overlap::Yes, _) => {
                 return Err(format!("{} overlaps {}; {}", target.endpoint.uri, owner(), target.advice));
             }
@@ -262,7 +274,7 @@ pub fn preconditions<'a>(
                 (target_place.is_nested_with(&place).then(|| occupant.endpoint.clone()), Some(place))
             }
         };
-        nearby_places.push((occupant.role, NearbyPlace { owner: owner(), endpoint, place }));
+        nearby_places.push((occupant.role, NearbyPlace { owner: owner(), endpoint, place: known_place }));
     }
     // Sources sort first and copies last, so copies are the first to be dropped at the limit.
     nearby_places.sort_by_key(|(role, _)| *role);

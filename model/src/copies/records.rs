@@ -124,65 +124,69 @@ pub fn remove(
 ) -> Result<Vec<DatasetCopy>, Refusal> {
     let Some(mut status) = dataset.status.clone() else { return Ok(Vec::new()) };
     // Select the copies. A default filter means all copies but the source.
-    let is_all = filter == Filter::default();
-    let is_chosen = |copy: &&DatasetCopy| if is_all { !dataset.has_source_in(copy) } else { filter.matches(copy) };
-    let chosen: Vec<DatasetCopy> = status.homes.iter().filter(is_chosen).cloned().collect();
-    let Some(first) = chosen.first() else { return Ok(chosen) };
-    let earlier = status.removal.take();
-    let pending = earlier.as_deref().filter(|earlier| earlier.refusal.is_none() && earlier.approved_time.is_none());
+    let removes_all = filter == Filter::default();
+    let is_chosen = |copy: &&DatasetCopy| if removes_all { !dataset.has_source_in(copy) } else { filter.matches(copy) };
+    let chosen_copies: Vec<DatasetCopy> = status.homes.iter().filter(is_chosen).cloned().collect();
+    let Some(first_copy) = chosen_copies.first() else { return Ok(chosen_copies) };
+    let earlier_request = status.removal.take();
+    let pending_request =
+        earlier_request.as_deref().filter(|request| request.refusal.is_none() && request.approved_time.is_none());
     // If this request and a pending one both remove copies (neither is `check_only`), they are merged, so that the
     // checks see all copies that will be removed.
     let is_leaving = |copy: &&DatasetCopy| {
-        let is_pending =
-            pending.is_some_and(|pending| !pending.check_only && !check_only && pending.copies.contains(&copy.id()));
-        copy.state != CopyState::Removing && (chosen.contains(copy) || is_pending)
+        let is_pending = pending_request
+            .is_some_and(|request| !request.check_only && !check_only && request.copies.contains(&copy.id()));
+        copy.state != CopyState::Removing && (chosen_copies.contains(copy) || is_pending)
     };
-    let leaving: Vec<DatasetCopy> = status.homes.iter().filter(is_leaving).cloned().collect();
-    check_removable(dataset, &status, &leaving)?;
-    if !is_all {
-        check_versions(dataset, &status, &leaving)?;
+    let leaving_copies: Vec<DatasetCopy> = status.homes.iter().filter(is_leaving).cloned().collect();
+    check_removable(dataset, &status, &leaving_copies)?;
+    if !removes_all {
+        check_versions(dataset, &status, &leaving_copies)?;
     }
 
     // Find out how much of the earlier request's checks still counts: its approval, or verifications since it.
-    let copies: Vec<String> = leaving.iter().map(DatasetCopy::id).collect();
-    let is_same_request =
-        |earlier: &&Removal| (&earlier.copies, earlier.is_all, earlier.allow_loss) == (&copies, is_all, allow_loss);
+    let leaving_ids: Vec<String> = leaving_copies.iter().map(DatasetCopy::id).collect();
+    let is_same_request = |request: &&Removal| {
+        (&request.copies, request.is_all, request.allow_loss) == (&leaving_ids, removes_all, allow_loss)
+    };
     let is_recent = |time: Timestamp| now.duration_since(time) <= VERIFICATION_VALIDITY;
-    let is_recent_and_after_request =
-        |time: Timestamp| earlier.as_ref().is_some_and(|earlier| time > earlier.requested_time) && is_recent(time);
-    let is_approved = earlier.as_deref().filter(is_same_request).is_some_and(|earlier| {
-        earlier.approved_time.is_some_and(is_recent) && unverified(dataset, &status, &leaving, earlier).is_none()
+    let is_recent_and_after_request = |time: Timestamp| {
+        earlier_request.as_ref().is_some_and(|request| time > request.requested_time) && is_recent(time)
+    };
+    let is_approved = earlier_request.as_deref().filter(is_same_request).is_some_and(|request| {
+        request.approved_time.is_some_and(is_recent) && unverified(dataset, &status, &leaving_copies, request).is_none()
     });
-    if leaving.is_empty() || (is_approved && !check_only) {
+    if leaving_copies.is_empty() || (is_approved && !check_only) {
         // Nothing is left to check: the copies are already being removed, or this same request was just approved.
-        mark_for_removal(&mut status, &leaving);
-    } else if !is_all && dataset.sources().is_empty() && substitutes(&status, &leaving).next().is_none() {
-        return Err(Refusal::OnlyCopy(first.uri.clone()));
-    } else if let Some(pending) = pending.filter(is_same_request) {
+        mark_for_removal(&mut status, &leaving_copies);
+    } else if !removes_all && dataset.sources().is_empty() && substitutes(&status, &leaving_copies).next().is_none() {
+        return Err(Refusal::OnlyCopy(first_copy.uri.clone()));
+    } else if let Some(pending_request) = pending_request.filter(is_same_request) {
         // A request that is repeated must not restart a long scan.
-        status.removal = Some(Box::new(Removal { check_only: check_only && pending.check_only, ..pending.clone() }));
+        status.removal =
+            Some(Box::new(Removal { check_only: check_only && pending_request.check_only, ..pending_request.clone() }));
     } else {
         // Start a new request, which lists the copies that already count as verified.
-        let fresh =
+        let freshly_verified_copies =
             status.homes.iter().filter(|copy| copy.keeping.verified_time.is_some_and(is_recent_and_after_request));
-        let mut verified: Vec<String> = fresh.map(DatasetCopy::id).collect();
+        let mut verified_ids: Vec<String> = freshly_verified_copies.map(DatasetCopy::id).collect();
         // A user may verify several copies one after another, and repeat the request in between. So the verifications
         // for the previous request still count.
-        let continued = earlier
+        let continued_request = earlier_request
             .as_deref()
-            .filter(|removal| is_same_request(removal) && !removal.verify.is_empty() && !verified.is_empty());
-        verified.extend(continued.iter().flat_map(|earlier| earlier.verified.clone()));
+            .filter(|removal| is_same_request(removal) && !removal.verify.is_empty() && !verified_ids.is_empty());
+        verified_ids.extend(continued_request.iter().flat_map(|request| request.verified.clone()));
         // The sources need no scan if a copy that stays has just been verified, because that copy can replace them.
         let is_verified =
-            |copy: &DatasetCopy| is_recent_and_after_request(copy.verified_time) || verified.contains(&copy.id());
-        let needs_scan = !is_all && !substitutes(&status, &leaving).any(is_verified);
+            |copy: &DatasetCopy| is_recent_and_after_request(copy.verified_time) || verified_ids.contains(&copy.id());
+        let needs_scan = !removes_all && !substitutes(&status, &leaving_copies).any(is_verified);
         let scan = if needs_scan { status.scan.request() } else { 0 };
         let removal = Removal {
-            copies,
+            copies: leaving_ids,
             scan,
             requested_time: now,
-            is_all,
-            verified,
+            is_all: removes_all,
+            verified: verified_ids,
             check_only,
             allow_loss,
             ..Removal::default()
@@ -190,7 +194,7 @@ pub fn remove(
         status.removal = Some(Box::new(removal));
     }
     dataset.status = Some(status);
-    Ok(chosen)
+    Ok(chosen_copies)
 }
 
 /// A removal request that has passed the hub's checks, and whose copies the agents have yet to check.
@@ -210,36 +214,37 @@ pub(crate) fn check_removal(
 ) -> Option<PendingRemoval> {
     let mut removal =
         status.removal.clone().filter(|removal| removal.refusal.is_none() && removal.approved_time.is_none())?;
-    let is_late = now.duration_since(removal.requested_time) > SCAN_TIMEOUT;
-    let is_answered = status.scan.has_answered(removal.scan);
-    if !is_answered && is_scanning && !is_late {
+    let has_scan_timed_out = now.duration_since(removal.requested_time) > SCAN_TIMEOUT;
+    let has_scan_answered = status.scan.has_answered(removal.scan);
+    if !has_scan_answered && is_scanning && !has_scan_timed_out {
         return None;
     }
 
     // Find the first problem, or return the request if there is none. `replacements` is set only if verifying a copy
     // that stays would solve the problem, and then lists the copies that qualify.
-    let leaving: Vec<DatasetCopy> =
+    let leaving_copies: Vec<DatasetCopy> =
         status.homes.iter().filter(|copy| removal.copies.contains(&copy.id())).cloned().collect();
     let is_disconnected = |copy: &&DatasetCopy| {
         !matches!(clusters.get(&copy.cluster).map(Cluster::state), Some(ClusterState::Ready | ClusterState::Suspect))
     };
-    let checked = check_removable(dataset, status, &leaving)
-        .and_then(|()| if removal.is_all { Ok(()) } else { check_versions(dataset, status, &leaving) });
-    let (problem, replacements) = if let Err(refusal) = checked {
+    let precheck = check_removable(dataset, status, &leaving_copies)
+        .and_then(|()| if removal.is_all { Ok(()) } else { check_versions(dataset, status, &leaving_copies) });
+    let (problem, replacements) = if let Err(refusal) = precheck {
         (refusal.to_string(), None)
-    } else if let Some(copy) = leaving.iter().find(is_disconnected) {
+    } else if let Some(copy) = leaving_copies.iter().find(is_disconnected) {
         (format!("cluster {} is not connected", copy.cluster), None)
     } else if removal.scan > 0
-        && let Some(problem) = source_problem(dataset, status, &leaving, is_answered && !is_late)
+        && let Some(problem) =
+            source_problem(dataset, status, &leaving_copies, has_scan_answered && !has_scan_timed_out)
     {
-        (problem, Some(substitutes(status, &leaving).collect()))
-    } else if let Some(AtStake { version, keepers, .. }) = unverified(dataset, status, &leaving, &removal) {
+        (problem, Some(substitutes(status, &leaving_copies).collect()))
+    } else if let Some(AtStake { version, keepers, .. }) = unverified(dataset, status, &leaving_copies, &removal) {
         (format!("no copy that stays is known to still have {}", kept::label(version)), Some(keepers))
     } else {
-        match check_loss(status, &leaving, &removal) {
+        match check_loss(status, &leaving_copies, &removal) {
             Ok(loss) => {
                 status.removal.iter_mut().for_each(|stored| stored.loss.clone_from(&loss));
-                return Some(PendingRemoval { leaving, requested_time: removal.requested_time });
+                return Some(PendingRemoval { leaving: leaving_copies, requested_time: removal.requested_time });
             }
             Err(refusal) => (refusal, None),
         }
@@ -247,7 +252,7 @@ pub(crate) fn check_removal(
 
     // Record the refusal, with advice on which copy to verify.
     removal.verify =
-        replacements.iter().flat_map(|homes: &Vec<&DatasetCopy>| homes).map(|copy| copy.storage.clone()).collect();
+        replacements.iter().flat_map(|copies: &Vec<&DatasetCopy>| copies).map(|copy| copy.storage.clone()).collect();
     removal.refusal = Some(match (removal.verify.first(), replacements) {
         (Some(storage), _) => format!(
             "{problem}; check the copy that stays with `fluvial verify {} --storage {storage} -n {}`, then try again",
@@ -262,30 +267,36 @@ pub(crate) fn check_removal(
     None
 }
 
-/// Checks whether removing the `leaving` copies would lose their own versions or restore points. Returns the names of
+/// Checks whether removing `leaving_copies` would lose their own versions or restore points. Returns the names of
 /// the lost versions if the request allows the loss.
 ///
 /// Returns `None` if nothing is lost, or if the request gives up all copies.
 ///
 /// # Errors
 /// If the request does not allow their loss.
-fn check_loss(status: &DatasetStatus, leaving: &[DatasetCopy], removal: &Removal) -> Result<Option<String>, String> {
+fn check_loss(
+    status: &DatasetStatus,
+    leaving_copies: &[DatasetCopy],
+    removal: &Removal,
+) -> Result<Option<String>, String> {
     let is_version_of = |version: &Version, copy: &DatasetCopy| {
         copy.has_files_of(version) && (version.restore_point.is_some() || version.has_root(&copy.root))
     };
-    let stays = |version: &Version| {
-        let mut staying = status.homes.iter().filter(|copy| !leaving.contains(copy));
-        staying.any(|copy| copy.supplies(version) || (copy.outage.is_none() && version.has_root(&copy.root)))
+    let stays_available = |version: &Version| {
+        let mut staying_copies = status.homes.iter().filter(|copy| !leaving_copies.contains(copy));
+        staying_copies.any(|copy| copy.supplies(version) || (copy.outage.is_none() && version.has_root(&copy.root)))
             || status.version_at_sources() == Some(version)
     };
-    let is_lost = |version: &&Version| leaving.iter().any(|copy| is_version_of(version, copy)) && !stays(version);
-    let lost: Vec<&Version> = status.versions.iter().rev().filter(is_lost).collect();
-    if removal.is_all || lost.is_empty() {
+    let is_lost = |version: &&Version| {
+        leaving_copies.iter().any(|copy| is_version_of(version, copy)) && !stays_available(version)
+    };
+    let lost_versions: Vec<&Version> = status.versions.iter().rev().filter(is_lost).collect();
+    if removal.is_all || lost_versions.is_empty() {
         return Ok(None);
     }
-    let names = kept::describe(status, &Vec::from_iter(lost.iter().map(|version| version.root.clone())));
+    let names = kept::describe(status, &Vec::from_iter(lost_versions.iter().map(|version| version.root.clone())));
     // If the request does not say, a loss is allowed unless it includes a restore point.
-    if removal.allow_loss.unwrap_or_else(|| lost.iter().all(|version| version.restore_point.is_none())) {
+    if removal.allow_loss.unwrap_or_else(|| lost_versions.iter().all(|version| version.restore_point.is_none())) {
         return Ok(Some(names));
     }
     Err(format!(
@@ -384,23 +395,23 @@ fn unverified<'a>(
 
 /// Refuses the removal if the dataset is being deleted or is in use, or if a leaving copy is required by a rule, is the
 /// source, or has a claim that is in doubt.
-fn check_removable(dataset: &Dataset, status: &DatasetStatus, leaving: &[DatasetCopy]) -> Result<(), Refusal> {
+fn check_removable(dataset: &Dataset, status: &DatasetStatus, leaving_copies: &[DatasetCopy]) -> Result<(), Refusal> {
     if dataset.metadata.deletion_timestamp.is_some() {
         return Err(Refusal::Deleting);
     }
     for rule in status.protection.iter().flat_map(|protection| &protection.rules).filter(|state| !state.rule.is_empty())
     {
-        if let Some(copy) = leaving.iter().find(|copy| copy.mirror && rule.storages.contains(&copy.storage)) {
+        if let Some(copy) = leaving_copies.iter().find(|copy| copy.mirror && rule.storages.contains(&copy.storage)) {
             return Err(Refusal::Protected(copy.storage.clone(), rule.rule.clone()));
         }
     }
     if let Some((kind, names)) = status.operation_ref.iter().next() {
         return Err(Refusal::InUse(format!("{kind} {names}")));
     }
-    if let Some(copy) = leaving.iter().find(|copy| dataset.has_source_in(copy)) {
+    if let Some(copy) = leaving_copies.iter().find(|copy| dataset.has_source_in(copy)) {
         return Err(Refusal::IsSource(copy.uri.clone()));
     }
-    leaving.iter().find_map(Hold::of).map_or(Ok(()), |hold| Err(Refusal::NotOwner(hold.into_message())))
+    leaving_copies.iter().find_map(Hold::of).map_or(Ok(()), |hold| Err(Refusal::NotOwner(hold.into_message())))
 }
 
 /// The Ready copies that stay and can replace the leaving ones, because they have the current version or the same
@@ -415,26 +426,26 @@ fn mark_for_removal(status: &mut DatasetStatus, leaving: &[DatasetCopy]) {
     status.homes.iter_mut().filter(|copy| leaving.contains(copy)).for_each(copy_state::retired);
 }
 
-/// Transfers the copies and the version history of `from` to the dataset `to`, which replaces it under another name. No
+/// Transfers the copies and the version history of `donor` to `recipient`, which replaces it under another name. No
 /// file is moved, and the sources need not exist any more.
 ///
 /// # Errors
 /// See [`Refusal`]; nothing is changed then.
-pub fn transfer(from: &mut Dataset, to: &mut Dataset) -> Result<(), Refusal> {
+pub fn transfer(donor: &mut Dataset, recipient: &mut Dataset) -> Result<(), Refusal> {
     // The recipient must be another dataset with the same sources. It must be idle, have no copies, and not be
     // registered by a member cluster.
-    let can_receive = from.spec.locations() == to.spec.locations()
-        && to.metadata.name != from.metadata.name
-        && to.metadata.deletion_timestamp.is_none()
-        && crate::registration::cluster_of(to).is_none()
-        && to.status.as_ref().is_none_or(|status| status.homes.is_empty() && status.operation_ref.is_empty());
+    let can_receive = donor.spec.locations() == recipient.spec.locations()
+        && recipient.metadata.name != donor.metadata.name
+        && recipient.metadata.deletion_timestamp.is_none()
+        && crate::registration::cluster_of(recipient).is_none()
+        && recipient.status.as_ref().is_none_or(|status| status.homes.is_empty() && status.operation_ref.is_empty());
     if !can_receive {
-        return Err(Refusal::UnfitRecipient(to.metadata.name.clone()));
+        return Err(Refusal::UnfitRecipient(recipient.metadata.name.clone()));
     }
-    if from.metadata.deletion_timestamp.is_some() {
+    if donor.metadata.deletion_timestamp.is_some() {
         return Err(Refusal::Deleting);
     }
-    let Some(status) = from.status.as_mut().filter(|status| !status.homes.is_empty() || !status.versions.is_empty())
+    let Some(status) = donor.status.as_mut().filter(|status| !status.homes.is_empty() || !status.versions.is_empty())
     else {
         return Ok(());
     };
@@ -442,17 +453,18 @@ pub fn transfer(from: &mut Dataset, to: &mut Dataset) -> Result<(), Refusal> {
         return Err(Refusal::InUse(format!("{kind} {names}")));
     }
 
-    // Give the whole status to `to`, which keeps only its own engines. A pending removal and the state of the rules are
-    // dropped.
-    let is_current = status.observed_generation == from.metadata.generation;
-    let observed_generation = if is_current { to.metadata.generation } else { 0 };
-    let engines = to.status.take().unwrap_or_default().engines;
-    let mut moved = DatasetStatus { observed_generation, engines, removal: None, protection: None, ..status.clone() };
-    for condition in &mut moved.conditions {
+    // Give the whole status to the recipient, which keeps only its own engines. A pending removal and the state of the
+    // rules are dropped.
+    let is_current = status.observed_generation == donor.metadata.generation;
+    let observed_generation = if is_current { recipient.metadata.generation } else { 0 };
+    let engines = recipient.status.take().unwrap_or_default().engines;
+    let mut recipient_status =
+        DatasetStatus { observed_generation, engines, removal: None, protection: None, ..status.clone() };
+    for condition in &mut recipient_status.conditions {
         condition.observed_generation = observed_generation;
     }
-    moved.earlier_uids.push(from.metadata.uid.clone());
-    to.status = Some(moved);
+    recipient_status.earlier_uids.push(donor.metadata.uid.clone());
+    recipient.status = Some(recipient_status);
     status.homes.clear();
     // The old dataset's cutover ends with the transfer. Otherwise the dataset would keep the Storage's credentials for
     // a mirror that it no longer owns.

@@ -139,10 +139,10 @@ fn under_store(mount: &EngineMount) -> (String, Properties) {
     if mount.scheme() == "file" {
         return (mount.endpoint.uri.path().to_owned(), Properties::new());
     }
-    let given = &mount.endpoint.options;
-    let region = given.get("region").map_or("us-east-1", String::as_str);
+    let source_options = &mount.endpoint.options;
+    let region = source_options.get("region").map_or("us-east-1", String::as_str);
     let mut options = vec![("inherit.acl", "false"), ("default.mode", "0755"), ("region", region)];
-    if let Some(endpoint) = given.get("endpoint") {
+    if let Some(endpoint) = source_options.get("endpoint") {
         options.extend([("endpoint", endpoint.as_str()), ("endpoint.region", region), ("disable.dns.buckets", "true")]);
     }
     let options = options.into_iter().map(|(name, value)| (format!("alluxio.underfs.s3.{name}"), value.to_owned()));
@@ -158,22 +158,24 @@ struct Renderer<'a> {
 impl Renderer<'_> {
     /// The command line that starts a JVM for one `part` of the runtime, such as `master`, without the class name.
     ///
-    /// The properties in `own` override all others. Fails if the runtime sets a JVM option that is not allowed.
-    fn java(&self, part: &str, own: &[(&str, String)]) -> Result<String, String> {
+    /// The properties in `component_properties` override all others. Fails if the runtime sets a JVM option that is not
+    /// allowed.
+    fn java(&self, part: &str, component_properties: &[(&str, String)]) -> Result<String, String> {
         let Self { work, node, .. } = self;
         // Collect the JVM options for all parts and for this part.
-        let lists = ["jvmOptions[".to_owned(), format!("{part}.jvmOptions[")];
-        let options =
-            lists.iter().flat_map(|list| work.settings.0.iter().filter(move |(key, _)| key.starts_with(list)));
+        let key_prefixes = ["jvmOptions[".to_owned(), format!("{part}.jvmOptions[")];
+        let options = key_prefixes
+            .iter()
+            .flat_map(|prefix| work.settings.0.iter().filter(move |(key, _)| key.starts_with(prefix)));
         let options: Vec<&str> = options.flat_map(|(_, option)| option.split_whitespace()).collect();
         if let Some(option) = options.iter().find(|option| !Settings::matches(JVM_OPTIONS, option)) {
             return Err(format!("JVM option {option} is not allowed: use {}", JVM_OPTIONS.join(", ")));
         }
 
-        // Later properties override earlier ones: the defaults, the runtime's, the fixed ones, and `own`.
+        // Later properties override earlier ones: the defaults, the runtime's, the fixed ones, and the component's.
         let home = node.program;
         let directory = node.directory;
-        let fixed = [
+        let fixed_properties = [
             ("alluxio.home", home.to_owned()),
             ("alluxio.conf.dir", format!("{directory}/config")),
             ("alluxio.site.conf.dir", format!("{directory}/config")),
@@ -185,13 +187,14 @@ impl Renderer<'_> {
             ("alluxio.user.hostname", node.host.to_owned()),
             ("alluxio.locality.node", node.name.to_owned()),
         ];
-        let of_part = format!("{part}.properties");
+        let part_prefix = format!("{part}.properties");
         let mut properties = BTreeMap::from(DEFAULTS);
-        properties.extend(work.settings.below("properties").chain(work.settings.below(&of_part)));
-        properties.extend(fixed.iter().chain(own).map(|(name, value)| (*name, value.as_str())));
-        let properties = command(properties.iter().map(|(name, value)| format!("-D{name}={value}")));
+        properties.extend(work.settings.below("properties").chain(work.settings.below(&part_prefix)));
+        properties
+            .extend(fixed_properties.iter().chain(component_properties).map(|(name, value)| (*name, value.as_str())));
+        let property_flags = command(properties.iter().map(|(name, value)| format!("-D{name}={value}")));
         let class_path = shell_quoted(&format!("{directory}/config:{home}/assembly/*:{home}/integration/fuse/*"));
-        Ok(format!("java -Xmx2g {} -cp {class_path} {properties}", command(options)))
+        Ok(format!("java -Xmx2g {} -cp {class_path} {property_flags}", command(options)))
     }
 
     fn port(&self, offset: u16) -> String {
@@ -204,27 +207,27 @@ impl Renderer<'_> {
         let node = self.node;
         let cache = self.node.cache(self.work);
         // Alluxio's root is the source at `/`, or else a local directory below which the sources are mounted.
-        let root = self.work.mounts.iter().find(|mount| mount.endpoint.path.is_empty());
-        let (store, options) = root.map_or_else(|| (format!("{cache}/root"), Properties::new()), under_store);
-        let names: Vec<_> =
+        let root_mount = self.work.mounts.iter().find(|mount| mount.endpoint.path.is_empty());
+        let (store, options) = root_mount.map_or_else(|| (format!("{cache}/root"), Properties::new()), under_store);
+        let root_option_names: Vec<_> =
             options.keys().map(|name| format!("alluxio.master.mount.table.root.option.{name}")).collect();
-        let mut own = vec![
+        let mut component_properties = vec![
             ("alluxio.master.bind.host", node.host.to_owned()),
             ("alluxio.master.web.bind.host", node.host.to_owned()),
             ("alluxio.master.web.port", self.port(MASTER_WEB)),
             ("alluxio.master.mount.table.root.ufs", store),
-            ("alluxio.master.mount.table.root.readonly", root.is_some_and(|root| root.read_only).to_string()),
+            ("alluxio.master.mount.table.root.readonly", root_mount.is_some_and(|mount| mount.read_only).to_string()),
         ];
-        own.extend(names.iter().map(String::as_str).zip(options.into_values()));
-        let java = self.java("master", &own)?;
+        component_properties.extend(root_option_names.iter().map(String::as_str).zip(options.into_values()));
+        let java = self.java("master", &component_properties)?;
         let mut script = self.script.clone().line(&command(["cd", &cache])).line("mkdir -p root journal");
         script = script.line(&format!("[ -e formatted ] || {{ {java} alluxio.cli.Format MASTER; : >formatted; }}"));
 
         // Mount each of the other sources, retrying until it succeeds. A marker file keeps a restart from repeating it.
         let shell = self.java("shell", &[])? + " -XX:TieredStopAtLevel=1 alluxio.cli.fs.FileSystemShell";
-        let mut mounting = vec![wait_for_master(node)];
-        let below_root = if root.is_none() { &self.work.mounts[..] } else { &[] };
-        for (index, mount) in below_root.iter().enumerate() {
+        let mut mount_commands = vec![wait_for_master(node)];
+        let nested_mounts = if root_mount.is_none() { &self.work.mounts[..] } else { &[] };
+        for (index, mount) in nested_mounts.iter().enumerate() {
             let path = &mount.endpoint.path;
             let mut find_parent = String::new();
             if let Some((parent, _)) = path.rsplit_once('/') {
@@ -235,12 +238,12 @@ impl Renderer<'_> {
             let options = options.iter().flat_map(|(name, value)| ["--option".to_owned(), format!("{name}={value}")]);
             let flags = options.chain(mount.read_only.then(|| "--readonly".to_owned()));
             let arguments = command(flags.chain([format!("/{path}"), store]));
-            mounting.push(format!(
+            mount_commands.push(format!(
                 "until [ -e mounted-{index} ] || {{ {find_parent} {shell} mount {arguments}; }}; do sleep 5; done; \
                  : >mounted-{index};"
             ));
         }
-        let script = script.line(&format!("( {} : ) &", mounting.join(" ")));
+        let script = script.line(&format!("( {} : ) &", mount_commands.join(" ")));
         let readiness = Some(Probe::Connect(node.address(MASTER_WEB)));
         Ok(script.exec(Role::Master, &format!("{java} alluxio.master.AlluxioMaster"), readiness))
     }
@@ -249,7 +252,7 @@ impl Renderer<'_> {
     fn worker(&self) -> Result<Component, String> {
         let Self { work, node, .. } = self;
         let watermark = |name, default| work.settings.get(name).unwrap_or(default).to_owned();
-        let own = [
+        let component_properties = [
             ("alluxio.worker.hostname", node.host.to_owned()),
             ("alluxio.worker.bind.host", node.host.to_owned()),
             ("alluxio.worker.web.bind.host", node.host.to_owned()),
@@ -260,10 +263,10 @@ impl Renderer<'_> {
             ("alluxio.worker.tieredstore.level0.watermark.high.ratio", watermark("tieredstore.levels[0].high", "0.95")),
             ("alluxio.worker.tieredstore.level0.watermark.low.ratio", watermark("tieredstore.levels[0].low", "0.7")),
         ];
-        let code = self.java("worker", &own)? + " alluxio.worker.AlluxioWorker";
+        let worker_command = self.java("worker", &component_properties)? + " alluxio.worker.AlluxioWorker";
         Ok(self.script.clone().line(&wait_for_master(node)).exec(
             Role::Worker,
-            &code,
+            &worker_command,
             Some(Probe::Connect(node.address(WORKER_WEB))),
         ))
     }
@@ -284,26 +287,26 @@ impl Renderer<'_> {
 fn render(work: &EngineWork, node: &Node<'_>) -> Result<Plan, String> {
     check(&work.mounts)?;
     let options = buckets(&work.mounts).next().map(|mount| node.options(mount)).transpose()?.unwrap_or_default();
-    let keys = KEYS.iter().filter_map(|(option, variable)| Some((variable, options.get(*option)?.trim())));
+    let credentials = KEYS.iter().filter_map(|(option, variable)| Some((variable, options.get(*option)?.trim())));
     // Disable the EC2 metadata service, so that Alluxio cannot obtain the machine's cloud credentials.
-    let script = Script::inside(node).env(keys).env([("AWS_EC2_METADATA_DISABLED", "true")]).line(CHOOSE_LOCALE);
+    let script = Script::inside(node).env(credentials).env([("AWS_EC2_METADATA_DISABLED", "true")]).line(CHOOSE_LOCALE);
     let renderer = Renderer { work, node, script };
     let mut components = vec![renderer.master()?, renderer.worker()?, renderer.client()?];
     components.retain(|component| node.runs(component.role));
 
-    let master = Probe::Http(format!("http://{}/api/v1/master/info", node.master_address(MASTER_WEB)));
-    let worker = Probe::Http(format!("http://{}/api/v1/worker/info", node.address(WORKER_WEB)));
+    let master_probe = Probe::Http(format!("http://{}/api/v1/master/info", node.master_address(MASTER_WEB)));
+    let worker_probe = Probe::Http(format!("http://{}/api/v1/worker/info", node.address(WORKER_WEB)));
     // The node begins to serve once the master lists every mount and at least one worker.
-    let mounted =
+    let mount_markers =
         work.mounts.iter().map(|mount| format!("{}:", serde_json::json!(format!("/{}", mount.endpoint.path))));
     let folders = work.mounts.iter().filter(|mount| mount.scheme() == "file");
     Ok(Plan {
         components,
         files: BTreeMap::from([("config/log4j.properties".to_owned(), LOGGING.to_owned())]),
         folders: folders.map(|mount| mount.endpoint.uri.path().to_owned()).collect(),
-        master: Some(master.clone()),
-        startup: mounted.chain([r#""workers":[{"#.to_owned()]).map(|text| (master.clone(), text)).collect(),
-        usage: node.runs(Role::Worker).then_some(worker).into_iter().collect(),
+        master: Some(master_probe.clone()),
+        startup: mount_markers.chain([r#""workers":[{"#.to_owned()]).map(|text| (master_probe.clone(), text)).collect(),
+        usage: node.runs(Role::Worker).then_some(worker_probe).into_iter().collect(),
         control_file: None,
     })
 }

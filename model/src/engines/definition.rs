@@ -81,20 +81,23 @@ impl Definition {
     /// # Errors
     /// The reason why the engine cannot mount them.
     pub fn check(&self, mounts: &[EngineMount]) -> Result<(), String> {
-        match self.sources {
-            Sources::Nothing if mounts.is_empty() => Ok(()),
-            Sources::Nothing => Err(format!("{} holds objects, and its Dataset must have no mounts", self.name)),
-            _ if mounts.is_empty() => Err("the dataset has no mounts".to_owned()),
-            _ if mounts.iter().any(|mount| mount.endpoint.needs_filter()) => {
-                Err(format!("{} does not apply a source's include, exclude or followLinks", self.name))
+        let check_for_engine = match self.sources {
+            Sources::Nothing if mounts.is_empty() => return Ok(()),
+            Sources::Nothing => {
+                return Err(format!("{} holds objects, and its Dataset must have no mounts", self.name));
             }
-            _ if mounts.iter().any(|mount| fluvial_kinds::lending::is_agent(&mount.endpoint.options)) => {
-                Err(format!("{} is not given the agent's identity (credentials=agent)", self.name))
-            }
-            _ if Endpoint::are_nested(mounts.iter().map(|mount| &mount.endpoint)) => {
-                Err(format!("{} does not mount a source at / with others beside it", self.name))
-            }
-            Sources::Native(check) | Sources::Own(check) => check(mounts),
+            Sources::Native(check) | Sources::Own(check) => check,
+        };
+        if mounts.is_empty() {
+            Err("the dataset has no mounts".to_owned())
+        } else if mounts.iter().any(|mount| mount.endpoint.needs_filter()) {
+            Err(format!("{} does not apply a source's include, exclude or followLinks", self.name))
+        } else if mounts.iter().any(|mount| fluvial_kinds::lending::is_agent(&mount.endpoint.options)) {
+            Err(format!("{} is not given the agent's identity (credentials=agent)", self.name))
+        } else if Endpoint::are_nested(mounts.iter().map(|mount| &mount.endpoint)) {
+            Err(format!("{} does not mount a source at / with others beside it", self.name))
+        } else {
+            check_for_engine(mounts)
         }
     }
 }

@@ -61,16 +61,17 @@ fn check(mounts: &[EngineMount]) -> Result<(), String> {
     if mount.scheme() != "juicefs" {
         return Err("JuiceFS mounts only its own volumes (juicefs:///PATH)".to_owned());
     }
-    let names = || mount.endpoint.options.keys().chain(mount.endpoint.secrets.keys());
-    if names().any(|name| name == "token") {
+    let option_names = || mount.endpoint.options.keys().chain(mount.endpoint.secrets.keys());
+    if option_names().any(|name| name == "token") {
         return Err("JuiceFS Enterprise (\"token\") needs a ThinRuntime with a profile for its client".to_owned());
     }
-    if !names().any(|name| name == "metaurl") {
+    if !option_names().any(|name| name == "metaurl") {
         return Err("JuiceFS needs the option \"metaurl\", such as redis://HOST:6379/1".to_owned());
     }
-    let known = format!("metaurl {} {FORMAT_OPTIONS} {MOUNT_OPTIONS}", KEYS.map(|(option, _)| option).join(" "));
-    match names().find(|name| !is_in(&known, name)) {
-        Some(name) => Err(format!("JuiceFS option \"{name}\" is not one of: {}", known.replace(' ', ", "))),
+    let allowed_options =
+        format!("metaurl {} {FORMAT_OPTIONS} {MOUNT_OPTIONS}", KEYS.map(|(option, _)| option).join(" "));
+    match option_names().find(|name| !is_in(&allowed_options, name)) {
+        Some(name) => Err(format!("JuiceFS option \"{name}\" is not one of: {}", allowed_options.replace(' ', ", "))),
         None => Ok(()),
     }
 }
@@ -148,8 +149,8 @@ fn render(work: &EngineWork, node: &Node<'_>) -> Result<Plan, String> {
     let mount = &work.mounts[0];
     // Merge the mount's options with the runtime's, and reject combinations that cannot work.
     let mut options = node.options(mount)?;
-    let tuning = work.settings.below("worker.options").chain(work.settings.below("fuse.options"));
-    options.extend(tuning.map(|(name, value)| (name.to_owned(), value.to_owned())));
+    let runtime_options = work.settings.below("worker.options").chain(work.settings.below("fuse.options"));
+    options.extend(runtime_options.map(|(name, value)| (name.to_owned(), value.to_owned())));
     let Metadata { url, password, folder } = Metadata::parse(&options["metaurl"])?;
     if folder.is_some() && !node.runs(Role::Master) {
         return Err("metadata in SQLite serves one node: use Redis or PostgreSQL for more".to_owned());
@@ -161,9 +162,9 @@ fn render(work: &EngineWork, node: &Node<'_>) -> Result<Plan, String> {
     }
 
     // Credentials go into the environment, where other users cannot see them.
-    let keys = KEYS.iter().filter_map(|(option, variable)| Some((variable, options.get(*option)?.trim())));
+    let credentials = KEYS.iter().filter_map(|(option, variable)| Some((variable, options.get(*option)?.trim())));
     let mut script = Script::inside(node)
-        .env(keys)
+        .env(credentials)
         .env(password.map(|password| ("META_PASSWORD", password)))
         // Disable the EC2 metadata service, so that JuiceFS cannot obtain the machine's cloud credentials.
         .env([("AWS_EC2_METADATA_DISABLED", "true")]);
@@ -184,14 +185,15 @@ fn render(work: &EngineWork, node: &Node<'_>) -> Result<Plan, String> {
     ];
     arguments.extend((!work.writable || mount.read_only).then(|| "--read-only".to_owned()));
     arguments.extend([url, node.mount_point()]);
-    let fixed = "--no-usage-report --no-syslog --prefix-internal --hide-internal";
-    let client = format!("{juicefs} mount {fixed} {} {}", flags(&options, MOUNT_OPTIONS), command(arguments));
-    let internal = |name| Probe::File(format!("{}/.jfs.{name}", node.mount_point()));
+    let fixed_flags = "--no-usage-report --no-syslog --prefix-internal --hide-internal";
+    let mount_command =
+        format!("{juicefs} mount {fixed_flags} {} {}", flags(&options, MOUNT_OPTIONS), command(arguments));
+    let internal_file_probe = |name| Probe::File(format!("{}/.jfs.{name}", node.mount_point()));
     let local_bucket = if is_local { bucket.cloned() } else { None };
     Ok(Plan {
-        components: vec![script.exec(Role::Client, &client, Some(Probe::Mounted(1)))],
+        components: vec![script.exec(Role::Client, &mount_command, Some(Probe::Mounted(1)))],
         folders: folder.into_iter().chain(local_bucket).collect(),
-        usage: vec![internal("stats"), internal("config")],
+        usage: vec![internal_file_probe("stats"), internal_file_probe("config")],
         control_file: Some(".jfs.control"),
         ..Plan::default()
     })

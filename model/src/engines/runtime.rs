@@ -91,21 +91,23 @@ impl Runtime {
     /// The readiness of this runtime on the hub. It is ready if its Dataset is ready, and its engine is ready in every
     /// cluster that runs it.
     pub fn readiness(&self, dataset: Option<&Dataset>) -> Readiness {
-        let of_dataset =
+        let dataset_readiness =
             dataset.and_then(|dataset| readiness::of(Dataset::INFO.kind, Server::Hub, &dataset.to_value().ok()?));
-        let Some((of_dataset, status)) = of_dataset.zip(dataset.and_then(|dataset| dataset.status.as_ref())) else {
+        let Some((dataset_readiness, status)) =
+            dataset_readiness.zip(dataset.and_then(|dataset| dataset.status.as_ref()))
+        else {
             return Readiness::new(Health::Reconciling, "NoDataset", format!("no dataset {}", self.name));
         };
-        if of_dataset.health != Health::Ready {
-            return of_dataset;
+        if dataset_readiness.health != Health::Ready {
+            return dataset_readiness;
         }
-        let mut own = status.engines.iter().filter(|engine| Some(&engine.name) == self.engine.as_ref());
-        if let Some(engine) = own.find(|engine| !engine.ready) {
+        let mut engine_statuses = status.engines.iter().filter(|engine| Some(&engine.name) == self.engine.as_ref());
+        if let Some(engine) = engine_statuses.find(|engine| !engine.ready) {
             let message = format!("{} in {}: {}", engine.name, engine.cluster, engine.message);
             return Readiness::new(Health::Reconciling, "EngineNotReady", message);
         }
         match status.conditions.iter().find(|condition| condition.kind == CONDITION && self.engine.is_some()) {
-            Some(engine) => Readiness::new(Health::Ready, &engine.reason, engine.message.clone()),
+            Some(condition) => Readiness::new(Health::Ready, &condition.reason, condition.message.clone()),
             None => Readiness::new(Health::Ready, "Served", "the native cache serves the dataset"),
         }
     }

@@ -10,33 +10,34 @@ use crate::kinds::dataset::EngineStatus;
 /// `engines` has the engine's status in each cluster, and the counts are summed.
 pub fn runtime_status(kind: &str, engines: &[&EngineStatus]) -> Map<String, Value> {
     let sum = |count: fn(&EngineStatus) -> u32| engines.iter().copied().map(count).sum::<u32>();
-    let waiting = engines.iter().find(|engine| !engine.ready);
-    let message = waiting.map_or("", |engine| &engine.message);
+    let unready_engine = engines.iter().find(|engine| !engine.ready);
+    let message = unready_engine.map_or("", |engine| &engine.message);
     let masters = sum(|engine| engine.ready_masters);
     let clients = sum(|engine| engine.ready_clients);
     let workers = [sum(|engine| engine.desired_workers), sum(|engine| engine.ready_workers)];
     let mut status = Map::new();
     // Only workers have a desired count of their own. For the other parts, it is the number that are ready.
-    for (part, [desired, ready]) in [("Master", [masters; 2]), ("Worker", workers), ("Fuse", [clients; 2])] {
-        let phase = match ready {
-            0 if waiting.is_some() => "NotReady",
-            _ if ready < desired => "PartialReady",
+    for (part, [desired_count, ready_count]) in [("Master", [masters; 2]), ("Worker", workers), ("Fuse", [clients; 2])]
+    {
+        let phase = match ready_count {
+            0 if unready_engine.is_some() => "NotReady",
+            _ if ready_count < desired_count => "PartialReady",
             _ => "Ready",
         };
         let name = part.to_ascii_lowercase();
         if kind == "CacheRuntime" {
             let component = json!({
                 "phase": phase, "message": message,
-                "desiredReplicas": desired, "currentReplicas": ready, "readyReplicas": ready,
+                "desiredReplicas": desired_count, "currentReplicas": ready_count, "readyReplicas": ready_count,
             });
             status.insert(name.replace("fuse", "client"), component);
         } else {
             status.extend([
                 (format!("{name}Phase"), phase.into()),
                 (format!("{name}Reason"), message.into()),
-                (format!("desired{part}NumberScheduled"), desired.into()),
-                (format!("current{part}NumberScheduled"), ready.into()),
-                (format!("{name}NumberReady"), ready.into()),
+                (format!("desired{part}NumberScheduled"), desired_count.into()),
+                (format!("current{part}NumberScheduled"), ready_count.into()),
+                (format!("{name}NumberReady"), ready_count.into()),
             ]);
         }
     }

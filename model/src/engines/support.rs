@@ -43,14 +43,19 @@ impl Definition {
 }
 
 /// Why a runtime's engine cannot mount the dataset; `None` if it can, or if the runtime asks for no external engine.
-/// `all` are the dataset's stored runtimes.
-pub fn mismatch(dataset: &Dataset, runtime: &Runtime, all: &[Runtime]) -> Option<Mismatch> {
+/// `stored_runtimes` are those of `dataset`.
+pub fn mismatch(dataset: &Dataset, runtime: &Runtime, stored_runtimes: &[Runtime]) -> Option<Mismatch> {
     let engine_of = |runtime: &Runtime| definition(runtime.engine.as_deref()?);
     let engine = engine_of(runtime)?;
     let why = engine.check_dataset(dataset).err()?;
     let is_unreadable = dataset.spec.unsupported_mount().is_some();
-    let has_other_engine = all.iter().filter_map(engine_of).any(|other| other.check_dataset(dataset).is_ok())
-        || dataset.spec.runtimes.iter().any(|bound| bound.engine.is_some() || bound.served_by_fluid == Some(true));
+    let has_other_engine =
+        stored_runtimes.iter().filter_map(engine_of).any(|other| other.check_dataset(dataset).is_ok())
+            || dataset
+                .spec
+                .runtimes
+                .iter()
+                .any(|spec_runtime| spec_runtime.engine.is_some() || spec_runtime.served_by_fluid == Some(true));
     let has_copy = dataset.status.as_ref().is_some_and(|status| !status.homes.is_empty());
     // The mismatch is fatal only if nothing else can serve the dataset. A runtime that serves copies in just one
     // cluster is accepted, because it may be created before the runtime that reads the sources in another cluster.

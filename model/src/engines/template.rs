@@ -231,10 +231,10 @@ fn expand(text: &str, env: &[(String, String)]) -> String {
     let mut rest = text;
     while let Some((before, after)) = rest.split_once('$') {
         let reference = after.strip_prefix('(').and_then(|inside| inside.split_once(')'));
-        let found =
-            reference.and_then(|(name, after)| Some((env.iter().rfind(|(known, _)| known == name)?.1.as_str(), after)));
+        let substitution = reference
+            .and_then(|(name, after)| Some((env.iter().rfind(|(variable, _)| variable == name)?.1.as_str(), after)));
         // `$$` is an escaped `$`, and an unknown reference stays as it is.
-        let (value, after) = found.unwrap_or(("$", after.strip_prefix('$').unwrap_or(after)));
+        let (value, after) = substitution.unwrap_or(("$", after.strip_prefix('$').unwrap_or(after)));
         expanded.extend([before, value]);
         rest = after;
     }
@@ -246,24 +246,24 @@ fn expand(text: &str, env: &[(String, String)]) -> String {
 /// If the command prints Fluid's list `mounted`, success also requires every path in that list, because Fluid's own
 /// sample exits with zero after a failed mount.
 fn mount_sources(work: &EngineWork, node: &Node<'_>, template: &Template) -> String {
-    let mount = command(&template.mount_sources);
-    let done = shell_quoted(&format!("{}/mounted", node.cache(work)));
+    let mount_command = command(&template.mount_sources);
+    let marker_file = shell_quoted(&format!("{}/mounted", node.cache(work)));
     let paths = command(work.mounts.iter().map(|mount| json!(format!("/{}", mount.endpoint.path)).to_string()));
-    let wait = match (template.master_port, &template.master_check[..]) {
+    let wait_command = match (template.master_port, &template.master_check[..]) {
         (Some(_), _) => wait_for_master(node),
         (None, []) => "sleep 1;".to_owned(),
         (None, check) => format!("until {} >/dev/null 2>&1; do sleep 1; done;", command(check)),
     };
     format!(
         r#"mount_sources() {{
-  answer=$({mount}) || {{ echo "$answer"; return 1; }}
+  answer=$({mount_command}) || {{ echo "$answer"; return 1; }}
   case $answer in *'"mounted"'*) ;; *) return 0 ;; esac
   for path in {paths}; do
     case ${{answer##*'"mounted"'}} in *"$path"*) ;; *) echo "mountUFS has not mounted $path"; return 1 ;; esac
   done
 }}
-rm -f {done}
-( {wait} until mount_sources; do sleep 2; done; : >{done} ) &"#
+rm -f {marker_file}
+( {wait_command} until mount_sources; do sleep 2; done; : >{marker_file} ) &"#
     )
 }
 
@@ -285,13 +285,14 @@ fn component(work: &EngineWork, node: &Node<'_>, template: &Template, role: Role
         ("ENGINE_CACHE_BYTES", quota_bytes(work, role).to_string()),
         ("MOUNT_READ_ONLY", (!work.writable).to_string()),
     ]);
-    let lines: Vec<_> = options(work, template, role).iter().map(|(name, value)| format!("{name}={value}")).collect();
-    if !is_thin(work) && !lines.is_empty() {
-        script = script.env([("ENGINE_OPTIONS", lines.join("\n"))]);
+    let option_lines: Vec<_> =
+        options(work, template, role).iter().map(|(name, value)| format!("{name}={value}")).collect();
+    if !is_thin(work) && !option_lines.is_empty() {
+        script = script.env([("ENGINE_OPTIONS", option_lines.join("\n"))]);
     }
-    let workers: Vec<_> = node.topology.worker_addresses.values().map(String::as_str).collect();
-    if role != Role::Worker && !workers.is_empty() {
-        script = script.env([("ENGINE_WORKER_ADDRESSES", workers.join(","))]);
+    let worker_addresses: Vec<_> = node.topology.worker_addresses.values().map(String::as_str).collect();
+    if role != Role::Worker && !worker_addresses.is_empty() {
+        script = script.env([("ENGINE_WORKER_ADDRESSES", worker_addresses.join(","))]);
     }
     // A single mount is also passed in variables, so that the command need not parse the JSON configuration.
     if let [mount] = &work.mounts[..] {
@@ -316,21 +317,25 @@ fn render(work: &EngineWork, node: &Node<'_>) -> Result<Plan, String> {
     check(&work.mounts)?;
     let template = node.template.filter(|template| template.components.contains_key(&Role::Client));
     let template = template.ok_or_else(|| format!("engine {} defines no client", work.engine))?;
-    let is_here = |role: &Role| node.runs(*role) && is_enabled(work, *role);
-    let roles = template.components.keys().copied().filter(is_here);
+    let runs_here = |role: &Role| node.runs(*role) && is_enabled(work, *role);
+    let roles = template.components.keys().copied().filter(runs_here);
     // A probe for the file that a background command of the master writes, if that command exists and runs here.
-    let output = |entry: &[String], file: &str| {
-        (is_here(&Role::Master) && !entry.is_empty()).then(|| Probe::File(format!("{}/{file}", node.cache(work))))
+    let output_probe = |background_command: &[String], file: &str| {
+        (runs_here(&Role::Master) && !background_command.is_empty())
+            .then(|| Probe::File(format!("{}/{file}", node.cache(work))))
     };
     Ok(Plan {
         components: roles.map(|role| component(work, node, template, role)).collect::<Result<_, _>>()?,
         files: files(work, node, template)?,
         master: match template.master_port {
-            Some(port) if is_here(&Role::Master) => Some(Probe::Connect(address(node.host, port))),
+            Some(port) if runs_here(&Role::Master) => Some(Probe::Connect(address(node.host, port))),
             _ => None,
         },
-        startup: output(&template.mount_sources, "mounted").into_iter().map(|probe| (probe, String::new())).collect(),
-        usage: output(&template.report_summary, "summary").into_iter().collect(),
+        startup: output_probe(&template.mount_sources, "mounted")
+            .into_iter()
+            .map(|probe| (probe, String::new()))
+            .collect(),
+        usage: output_probe(&template.report_summary, "summary").into_iter().collect(),
         ..Plan::default()
     })
 }

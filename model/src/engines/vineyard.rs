@@ -68,21 +68,21 @@ fn render(work: &EngineWork, node: &Node<'_>) -> Result<Plan, String> {
     let settings = &work.settings;
     // The memory size is the quota of the `MEM` tier, unless this node is only a client and has its own size.
     let levels = || settings.0.iter().filter_map(|(field, medium)| Some((field.strip_suffix(".mediumtype")?, medium)));
-    let memory = levels().find(|(_, medium)| *medium == "MEM").map_or("", |(level, _)| level);
+    let memory_level = levels().find(|(_, medium)| *medium == "MEM").map_or("", |(level, _)| level);
     let role = if node.runs(Role::Worker) { Role::Worker } else { Role::Client };
     let client_size = if role == Role::Client { settings.get("fuse.options.size").and_then(bytes) } else { None };
-    let size = client_size.unwrap_or_else(|| settings.quota_bytes(memory)).max(MIN_SIZE);
+    let size = client_size.unwrap_or_else(|| settings.quota_bytes(memory_level)).max(MIN_SIZE);
 
     // Build the command line of `vineyardd`.
-    let external = settings.get("master.endpoint.uri");
-    let endpoint = external.map_or_else(|| node.master_address(ETCD_CLIENT), str::to_owned);
+    let external_etcd = settings.get("master.endpoint.uri");
+    let etcd_endpoint = external_etcd.map_or_else(|| node.master_address(ETCD_CLIENT), str::to_owned);
     let cache = node.cache(work);
     let mut arguments = vec![
         node.program.to_owned(),
         // The path is relative, because a socket's path is limited to 107 bytes.
         format!("--socket=mount/{SOCKET}"),
         format!("--size={size}"),
-        format!("--etcd_endpoint={}{endpoint}", if endpoint.contains("://") { "" } else { "http://" }),
+        format!("--etcd_endpoint={}{etcd_endpoint}", if etcd_endpoint.contains("://") { "" } else { "http://" }),
         format!("--etcd_prefix=fluvial/{}/{}", work.dataset.uid, cache.rsplit('/').next().unwrap_or_default()),
         // The RPC port listens on every address, so it stays closed on a machine that has no peers.
         format!("--rpc={}", node.has_peers),
@@ -97,20 +97,20 @@ fn render(work: &EngineWork, node: &Node<'_>) -> Result<Plan, String> {
     }
 
     // Each probe registers with the server, and may then send one request.
-    let ask = |question: Option<Value>| {
-        let register =
+    let socket_probe = |request: Option<Value>| {
+        let register_request =
             json!({ "type": "register_request", "version": "0.24.0", "store_type": "Normal", "session_id": 0 });
-        let messages = [register].iter().chain(&question).map(Value::to_string).collect();
+        let messages = [register_request].iter().chain(&request).map(Value::to_string).collect();
         Probe::Socket { path: format!("{}/{SOCKET}", node.mount_point()), messages }
     };
-    let status = json!({ "type": "instance_status_request" });
-    let names = json!({ "type": "list_name_request", "pattern": "*", "regex": false, "limit": MAX_NAMES });
+    let status_request = json!({ "type": "instance_status_request" });
+    let names_request = json!({ "type": "list_name_request", "pattern": "*", "regex": false, "limit": MAX_NAMES });
     // The umask opens the socket to everyone who can enter a mount of the dataset.
-    let server = script.line("umask 0").exec(role, &command(arguments), Some(ask(None)));
-    let master = (external.is_none() && node.runs(Role::Master)).then(|| etcd(work, node));
+    let server = script.line("umask 0").exec(role, &command(arguments), Some(socket_probe(None)));
+    let etcd_component = (external_etcd.is_none() && node.runs(Role::Master)).then(|| etcd(work, node));
     Ok(Plan {
-        components: master.into_iter().chain([server]).collect(),
-        usage: vec![ask(None), ask(Some(status)), ask(Some(names))],
+        components: etcd_component.into_iter().chain([server]).collect(),
+        usage: vec![socket_probe(None), socket_probe(Some(status_request)), socket_probe(Some(names_request))],
         ..Plan::default()
     })
 }

@@ -130,7 +130,7 @@ fn conditions(cluster: &Cluster) -> [ProfileCondition; 3] {
         _ if state != ClusterState::Ready => (Unknown, "AgentNotConnected", "only the agent can probe the API server"),
         None if status.platform == "host" => (Unknown, "NotKubernetes", "the cluster has no API server"),
         None => (Unknown, "NotProbed", "the agent has not reported on the API server"),
-        Some(found) if found.healthy => (True, "ApiServerReady", "the API server's /readyz succeeds"),
+        Some(control_plane) if control_plane.healthy => (True, "ApiServerReady", "the API server's /readyz succeeds"),
         Some(_) => (False, "ApiServerNotReady", "the API server's /readyz fails or does not answer"),
     };
     [
@@ -171,32 +171,33 @@ fn properties(status: &ClusterStatus) -> Vec<Value> {
 /// The patch that brings a profile's status up to date; `None` if it already is. Conditions and properties from other
 /// writers are kept.
 fn status_patch(profile: &Profile, cluster: &Cluster, now: Timestamp) -> Option<Write> {
-    let before: Vec<Condition> = serde_json::from_value(profile.status["conditions"].clone()).unwrap_or_default();
-    let mut after = before.clone();
+    let old_conditions: Vec<Condition> =
+        serde_json::from_value(profile.status["conditions"].clone()).unwrap_or_default();
+    let mut new_conditions = old_conditions.clone();
     for ProfileCondition { kind, status, reason, message } in conditions(cluster) {
         let kind = kind.to_owned();
         let reason = reason.to_owned();
         let message = message.to_owned();
         let observed_generation = profile.metadata.generation;
         set_condition(
-            &mut after,
+            &mut new_conditions,
             Condition { kind, status, observed_generation, reason, message, last_transition_time: now },
         );
     }
     let status = cluster.status.clone().unwrap_or_default();
-    let listed = profile.status["properties"].as_array().into_iter().flatten().cloned();
-    let (ours, foreign): (Vec<Value>, Vec<Value>) =
-        listed.partition(|property| property["name"].as_str().is_some_and(|name| name.ends_with(PROPERTY_SUFFIX)));
+    let old_properties = profile.status["properties"].as_array().into_iter().flatten().cloned();
+    let (own_properties, foreign_properties): (Vec<Value>, Vec<Value>) = old_properties
+        .partition(|property| property["name"].as_str().is_some_and(|name| name.ends_with(PROPERTY_SUFFIX)));
     let properties = properties(&status);
-    let version = status.control_plane.map(|found| found.version);
+    let version = status.control_plane.map(|control_plane| control_plane.version);
     // The known Kubernetes version is kept if the agent reports none, as it does just after it has started.
-    let known = &profile.status["version"]["kubernetes"];
-    let version = version.filter(|version| !version.is_empty()).map_or_else(|| known.clone(), Value::from);
-    (after != before || properties != ours || version != *known).then(|| {
-        let properties = [properties, foreign].concat();
+    let recorded_version = &profile.status["version"]["kubernetes"];
+    let version = version.filter(|version| !version.is_empty()).map_or_else(|| recorded_version.clone(), Value::from);
+    (new_conditions != old_conditions || properties != own_properties || version != *recorded_version).then(|| {
+        let properties = [properties, foreign_properties].concat();
         Write::PatchStatus(json!({
             "metadata": { "resourceVersion": profile.metadata.resource_version },
-            "status": { "conditions": after, "properties": properties, "version": { "kubernetes": version } },
+            "status": { "conditions": new_conditions, "properties": properties, "version": { "kubernetes": version } },
         }))
     })
 }
@@ -257,19 +258,19 @@ pub struct Import<'a> {
 /// for each selected profile, and deletes unused Clusters whose profiles are gone.
 ///
 /// `profiles` must be all profiles of the watched namespaces.
-pub fn import(what: Import<'_>, clusters: &[Cluster], profiles: &[Profile]) -> Plan {
+pub fn import(settings: Import<'_>, clusters: &[Cluster], profiles: &[Profile]) -> Plan {
     let mut plan = Plan::default();
-    let is_chosen = |profile: &&Profile| {
-        profile.manager() != what.manager
-            && what.selector.is_none_or(|selector| selector.matches(&profile.metadata.labels))
+    let is_selected = |profile: &&Profile| {
+        profile.manager() != settings.manager
+            && settings.selector.is_none_or(|selector| selector.matches(&profile.metadata.labels))
     };
-    let by_name: BTreeMap<&String, &Cluster> =
+    let clusters_by_name: BTreeMap<&String, &Cluster> =
         clusters.iter().map(|cluster| (&cluster.metadata.name, cluster)).collect();
-    let mut paths = BTreeSet::new();
-    for profile in profiles.iter().filter(is_chosen) {
+    let mut selected_paths = BTreeSet::new();
+    for profile in profiles.iter().filter(is_selected) {
         let ObjectMeta { name, labels, .. } = &profile.metadata;
         let path = profile.path();
-        let write = match (by_name.get(name), Cluster::INFO.name_rule.problem(name)) {
+        let write = match (clusters_by_name.get(name), Cluster::INFO.name_rule.problem(name)) {
             (_, Some(problem)) => Err(format!("a Cluster's name {problem}")),
             (None, None) if plan.writes.contains_key(name) => Err("another profile has the same name".to_owned()),
             (None, None) => {
@@ -284,15 +285,19 @@ pub fn import(what: Import<'_>, clusters: &[Cluster], profiles: &[Profile]) -> P
         };
         match write {
             Ok(write) => plan.writes.extend(write.map(|write| (name.clone(), write))),
-            Err(why) => drop(plan.problems.insert(format!("ClusterProfile {path} is not imported: {why}"))),
+            Err(why) => {
+                plan.problems.insert(format!("ClusterProfile {path} is not imported: {why}"));
+            }
         }
-        paths.insert(path);
+        selected_paths.insert(path);
     }
     // Handle the imported Clusters whose profiles are gone, or are no longer selected.
     for cluster in clusters.iter().filter(|cluster| cluster.metadata.deletion_timestamp.is_none()) {
-        let is_watched =
-            |path: &&String| what.namespaces.iter().any(|namespace| path.split('/').next() == Some(namespace.as_str()));
-        let Some(path) = imported_from(cluster).filter(is_watched).filter(|path| !paths.contains(*path)) else {
+        let is_watched = |path: &&String| {
+            settings.namespaces.iter().any(|namespace| path.split('/').next() == Some(namespace.as_str()))
+        };
+        let Some(path) = imported_from(cluster).filter(is_watched).filter(|path| !selected_paths.contains(*path))
+        else {
             continue;
         };
         let name = &cluster.metadata.name;

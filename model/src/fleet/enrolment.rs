@@ -116,7 +116,7 @@ pub fn decide(request: Request<'_>) -> Result<Decision, Refusal> {
     let is_approved = cluster.is_some_and(|cluster| cluster.spec.approval == Some(Approval::Approved));
     let approval = |is_approved| if is_approved { Approval::Approved } else { Approval::Pending };
     let is_leaving = cluster.is_some_and(|cluster| cluster.metadata.deletion_timestamp.is_some());
-    let earlier = registered.iter().find(|entry| entry.name == name);
+    let earlier_registration = registered.iter().find(|entry| entry.name == name);
     let is_holder = holder.is_some_and(|holder| holder.key_hash == applicant.key_hash);
     if is_holder && !is_leaving {
         // The same key asks again. An expired token is accepted until the agent has connected, because the token may
@@ -142,15 +142,15 @@ pub fn decide(request: Request<'_>) -> Result<Decision, Refusal> {
 
     // A name that was registered before does not count against the limit a second time.
     let limit = policy.max_clusters.unwrap_or(DEFAULT_MAX_CLUSTERS);
-    if earlier.is_none() && registered.len() >= limit as usize {
+    if earlier_registration.is_none() && registered.len() >= limit as usize {
         return Err(Refusal::Limit { credential: applicant.credential.clone(), limit });
     }
     // No approval rule applies to a removed name, to a Cluster that is marked Pending, or to an existing Cluster that
     // the applicant has not proved to be its own.
     let is_marked_pending = cluster.is_some_and(|cluster| cluster.spec.approval == Some(Approval::Pending));
     let may_rule_apply = !was_removed && !is_marked_pending && (cluster.is_none() || is_proven);
-    let is_by_rule = may_rule_apply && policy.approve.iter().any(|pattern| matches(pattern, name));
-    Ok(Decision { approval: approval(is_approved || is_by_rule), is_new: true })
+    let is_approved_by_rule = may_rule_apply && policy.approve.iter().any(|pattern| matches(pattern, name));
+    Ok(Decision { approval: approval(is_approved || is_approved_by_rule), is_new: true })
 }
 
 #[cfg(test)]

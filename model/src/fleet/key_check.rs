@@ -33,30 +33,30 @@ pub enum Verdict {
 }
 
 /// Decides whether a hub's key is the fleet's, from the other hubs' answers and the Secrets that it decrypts.
-/// `admitted` counts the fleet's hubs, including those that do not run.
-pub fn judge(admitted: usize, peers: PeerAnswers, secrets: SecretCounts) -> Verdict {
-    let holders = 1 + peers.same;
-    let answered = holders + peers.different;
-    let hubs = admitted.max(answered + peers.silent);
-    let reads_none = secrets.readable == 0 && secrets.unreadable > 0;
-    if peers.same > 0 && holders > hubs / 2 {
+/// `admitted_hubs` counts the fleet's hubs, including those that do not run.
+pub fn judge(admitted_hubs: usize, peers: PeerAnswers, secrets: SecretCounts) -> Verdict {
+    let hubs_with_key = 1 + peers.same;
+    let answering_hubs = hubs_with_key + peers.different;
+    let fleet_size = admitted_hubs.max(answering_hubs + peers.silent);
+    let decrypts_none = secrets.readable == 0 && secrets.unreadable > 0;
+    if peers.same > 0 && hubs_with_key > fleet_size / 2 {
         return Verdict::Record;
     }
-    if peers.different > hubs / 2 {
+    if peers.different > fleet_size / 2 {
         return Verdict::Refuse;
     }
     // This hub is alone, or all hubs have answered without a majority either way. The stored Secrets then decide.
-    if answered == hubs {
+    if answering_hubs == fleet_size {
         return match secrets.unreadable {
             0 => Verdict::Record,
-            _ if reads_none => Verdict::Refuse,
+            _ if decrypts_none => Verdict::Refuse,
             _ => Verdict::Serve,
         };
     }
     // Some hubs have not answered, so nothing is recorded. The hub serves if the evidence favours its key.
-    let reads_all = secrets.readable > 0 && secrets.unreadable == 0;
-    let is_undisputed = peers.different == 0 && holders > peers.silent && !reads_none;
-    if reads_all || is_undisputed { Verdict::Serve } else { Verdict::Wait }
+    let decrypts_all = secrets.readable > 0 && secrets.unreadable == 0;
+    let is_undisputed = peers.different == 0 && hubs_with_key > peers.silent && !decrypts_none;
+    if decrypts_all || is_undisputed { Verdict::Serve } else { Verdict::Wait }
 }
 
 #[cfg(test)]

@@ -26,9 +26,12 @@ pub fn dataset(dataset: &mut Value, epoch: u64, age: SignedDuration) {
 
     // Skip all version numbers that may have been assigned since the snapshot.
     let status = &mut dataset["status"];
-    let last = status["versions"].as_array().and_then(|all| all.last()?["number"].as_u64()).unwrap_or(1);
-    let jump = MIN_VERSION_JUMP.saturating_add(age.as_secs().max(0).unsigned_abs().saturating_mul(VERSIONS_A_SECOND));
-    status["nextVersion"] = last.max(status["nextVersion"].as_u64().unwrap_or_default()).saturating_add(jump).into();
+    let last_number =
+        status["versions"].as_array().and_then(|versions| versions.last()?["number"].as_u64()).unwrap_or(1);
+    let skipped_numbers =
+        MIN_VERSION_JUMP.saturating_add(age.as_secs().max(0).unsigned_abs().saturating_mul(VERSIONS_A_SECOND));
+    status["nextVersion"] =
+        last_number.max(status["nextVersion"].as_u64().unwrap_or_default()).saturating_add(skipped_numbers).into();
     // A pending removal is dropped, because the results of its checks are as old as the snapshot.
     status.as_object_mut().and_then(|status| status.remove("removal"));
 

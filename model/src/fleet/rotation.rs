@@ -125,24 +125,25 @@ pub fn step(
     resealed: bool,
     now: Timestamp,
 ) -> Step {
-    // Returns the message `what` for each hub that has not reported, or whose report fails the test `has`.
-    let hubs_behind = |what: &str, has: &dyn Fn(&HubKeyState) -> bool| {
-        let without = hubs.iter().filter(|(_, state)| !state.as_ref().is_some_and(has));
-        without.map(|(id, _)| format!("hub {id} {what}")).collect::<Vec<_>>()
+    // Returns `message` for each hub that has not reported, or whose report fails the test `is_done`.
+    let hubs_behind = |message: &str, is_done: &dyn Fn(&HubKeyState) -> bool| {
+        let lagging_hubs = hubs.iter().filter(|(_, state)| !state.as_ref().is_some_and(is_done));
+        lagging_hubs.map(|(id, _)| format!("hub {id} {message}")).collect::<Vec<_>>()
     };
     match rotation.phase {
         Phase::Distribute => {
-            let waiting = hubs_behind("does not have the next key yet", &|state| state.held.contains(&rotation.next));
-            if waiting.is_empty() {
+            let wait_reasons =
+                hubs_behind("does not have the next key yet", &|state| state.held.contains(&rotation.next));
+            if wait_reasons.is_empty() {
                 Step::Change(Rotation { phase: Phase::Use, ..rotation.clone() })
             } else {
-                Step::Wait(waiting)
+                Step::Wait(wait_reasons)
             }
         }
         Phase::Use => {
-            let waiting = hubs_behind("does not use the next key yet", &|state| state.uses == rotation.next);
-            if !waiting.is_empty() {
-                return Step::Wait(waiting);
+            let wait_reasons = hubs_behind("does not use the next key yet", &|state| state.uses == rotation.next);
+            if !wait_reasons.is_empty() {
+                return Step::Wait(wait_reasons);
             }
             handle_grace_period(key, rotation, hubs, resealed, now)
         }
@@ -164,8 +165,9 @@ fn handle_grace_period(
         }
         SharedKey::Secrets => SECRETS_GRACE_PERIOD,
         SharedKey::Authority => {
-            let longest = hubs.values().flatten().map(|state| state.lifetime_seconds).max().unwrap_or_default();
-            SignedDuration::from_secs(i64::try_from(longest).unwrap_or(i64::MAX))
+            let longest_lifetime_seconds =
+                hubs.values().flatten().map(|state| state.lifetime_seconds).max().unwrap_or_default();
+            SignedDuration::from_secs(i64::try_from(longest_lifetime_seconds).unwrap_or(i64::MAX))
         }
     };
     let Some(settles_at) = rotation.settles_at else {

@@ -68,20 +68,21 @@ impl<'a> Given<'a> {
             return Err(format!("option `{ANONYMOUS}` must be a plain option, and true or false"));
         }
         let native_option_for = |end: &End| {
-            let native = self.native(end.uri.scheme());
-            native.filter(|(name, _)| self.is_for(end.side) && usable(end).contains(&name.as_str()))
+            let native_option = self.native(end.uri.scheme());
+            native_option.filter(|(name, _)| self.is_for(end.side) && usable(end).contains(&name.as_str()))
         };
         if !ends.iter().any(|end| native_option_for(end).is_some()) {
             return Err(self.refusal(ends));
         }
-        let mut takers: Vec<_> = ends.iter_mut().filter_map(|end| Some((native_option_for(end)?, end))).collect();
-        takers.retain(|((name, _), end)| !end.has(name));
+        let mut receiving_ends: Vec<_> =
+            ends.iter_mut().filter_map(|end| Some((native_option_for(end)?, end))).collect();
+        receiving_ends.retain(|((name, _), end)| !end.has(name));
 
         // If the option is evidently meant for certain ends, only those get it.
-        if takers.iter().any(|((name, value), end)| is_preferred(name, value, end)) {
-            takers.retain(|((name, value), end)| is_preferred(name, value, end));
+        if receiving_ends.iter().any(|((name, value), end)| is_preferred(name, value, end)) {
+            receiving_ends.retain(|((name, value), end)| is_preferred(name, value, end));
         }
-        for ((name, value), end) in takers {
+        for ((name, value), end) in receiving_ends {
             let is_secret = self.is_secret || backends::secrecy(&name) != backends::Secrecy::None;
             let options = if is_secret { &mut end.secrets.0 } else { &mut end.options };
             options.insert(name, value);
@@ -141,22 +142,22 @@ fn is_preferred(name: &str, value: &str, end: &End) -> bool {
 /// # Errors
 /// If an option would have no effect, or if the options or variables of an end contradict each other.
 pub fn ends(request: &LocationRequest, uris: &[(Side, Uri)], is_own_fleet: bool) -> Result<Vec<End>, String> {
-    let bare = |(side, uri): &(Side, Uri)| End {
+    let end_without_options = |(side, uri): &(Side, Uri)| End {
         uri: uri.clone(),
         side: *side,
         options: BTreeMap::new(),
         secrets: SecretValues::default(),
     };
-    let mut ends: Vec<_> = uris.iter().map(bare).collect();
+    let mut ends: Vec<_> = uris.iter().map(end_without_options).collect();
     let mut options = Given::all(request);
     // The first value that an end gets for an option wins, so the options are sorted by precedence. `ANONYMOUS` comes
     // first, because it decides which other options an end takes.
-    options.sort_by_key(|given| {
-        let is_native = backends::ALL.iter().any(|backend| backend.option(given.name).is_some());
-        (given.name != ANONYMOUS, given.side.is_none(), !is_native, !given.is_secret)
+    options.sort_by_key(|option| {
+        let is_native = backends::ALL.iter().any(|backend| backend.option(option.name).is_some());
+        (option.name != ANONYMOUS, option.side.is_none(), !is_native, !option.is_secret)
     });
-    for given in &options {
-        given.distribute(&mut ends)?;
+    for option in &options {
+        option.distribute(&mut ends)?;
     }
     for end in &mut ends {
         environment::complete(end, &request.environment.0, is_own_fleet)?;
@@ -181,17 +182,17 @@ pub(super) fn advice_on_sides(request: &LocationRequest, end: &End) -> Option<St
     if end.uri.scheme() != "s3" || !request.sources.iter().any(is_s3) || !request.targets.iter().any(is_s3) {
         return None;
     }
-    let other = if end.side == Side::Source { "target" } else { "source" };
+    let other_side = if end.side == Side::Source { "target" } else { "source" };
     let given = Given::all(request);
-    let without_side = given.iter().filter(|given| given.side.is_none()).filter_map(|given| given.native("s3"));
+    let shared_options = given.iter().filter(|given| given.side.is_none()).filter_map(|given| given.native("s3"));
     let names: Vec<_> =
-        without_side.map(|(name, _)| name).filter(|name| name == "endpoint" || name == "profile").collect();
-    let options: Vec<_> = names.iter().map(|name| format!("--option {other}.{name}=…")).collect();
+        shared_options.map(|(name, _)| name).filter(|name| name == "endpoint" || name == "profile").collect();
+    let suggested_flags: Vec<_> = names.iter().map(|name| format!("--option {other_side}.{name}=…")).collect();
     (!names.is_empty()).then(|| {
         format!(
-            "; both buckets get the same {}, so for the {other} alone write {}",
+            "; both buckets get the same {}, so for the {other_side} alone write {}",
             names.join(" and "),
-            options.join(" ")
+            suggested_flags.join(" ")
         )
     })
 }

@@ -68,18 +68,19 @@ pub(super) fn copy_to_continue<'a>(
     target: &Location,
 ) -> Result<Option<(&'a Dataset, &'a DatasetCopy)>, Refusal> {
     let with_copy = |owner: &'a Dataset| Some((owner, mirror_at(inputs, owner, target)?));
-    if let Some(own) = inputs.known.datasets.get(&dataset.metadata.name).and_then(with_copy) {
-        return Ok(Some(own));
+    if let Some(own_copy) = inputs.known.datasets.get(&dataset.metadata.name).and_then(with_copy) {
+        return Ok(Some(own_copy));
     }
-    // The copy at the target belongs to another dataset, if there is one. `differences` lists how that dataset's
-    // settings differ from the command's. It is `None` if the dataset has another source altogether.
-    let differences = |owner: &'a Dataset| {
+    // The copy at the target belongs to another dataset, if there is one. `differences_of` lists how that dataset's
+    // settings differ from the command's, or gives `None` if the dataset has another source altogether.
+    let differences_of = |owner: &'a Dataset| {
         let location = source_location(inputs)?;
         let difference = source::difference(inputs, owner, &source_at(inputs, owner, location)?, location);
         Some(if difference.behaviour.is_empty() { difference.access } else { difference.behaviour }.join(", "))
     };
-    let found = others(inputs, dataset).into_iter().filter_map(with_copy);
-    let Some((owner, copy)) = found.max_by_key(|(owner, copy)| (differences(owner).is_some(), copy.verified_time))
+    let other_copies = others(inputs, dataset).into_iter().filter_map(with_copy);
+    let Some((owner, copy)) =
+        other_copies.max_by_key(|(owner, copy)| (differences_of(owner).is_some(), copy.verified_time))
     else {
         return Ok(None);
     };
@@ -87,7 +88,7 @@ pub(super) fn copy_to_continue<'a>(
     // Describe the owner and a way out, for the refusals below.
     let uri = &target.end.uri;
     let name = &owner.metadata.name;
-    let differences = differences(owner);
+    let differences = differences_of(owner);
     let owner_text = match &differences {
         Some(differences) => format!("dataset {name}, which has other settings than this command ({differences})"),
         // A command that only adds files can share the target with the copy of another source.
@@ -102,24 +103,24 @@ pub(super) fn copy_to_continue<'a>(
             format!("to sync with those, run {}", inputs.command(&format!("sync {name} --to {}", argument(uri))))
         }
         None => {
-            let moved = source_location(inputs).map(|source| {
+            let moved_source_hint = source_location(inputs).map(|source| {
                 let command =
                     inputs.command(&format!("dataset set-source {name} --source {}", argument(&source.end.uri)));
                 format!(", or if the source of dataset {name} has moved, run {command}")
             });
-            format!("choose another target{}", moved.unwrap_or_default())
+            format!("choose another target{}", moved_source_hint.unwrap_or_default())
         }
     };
 
     // Refuse if commands may not change the owner, or if other work uses its copy.
     if !is_changeable(owner) {
-        let explained = explain_switch(inputs, owner, target, differences.is_some());
-        return Err(explained.unwrap_or_else(|| format!("{uri} overlaps the copy of {owner_text}; {advice}")).into());
+        let explanation = explain_switch(inputs, owner, target, differences.is_some());
+        return Err(explanation.unwrap_or_else(|| format!("{uri} overlaps the copy of {owner_text}; {advice}")).into());
     }
     if let Some(work) = other_work::on_copy(inputs, owner, copy) {
         return Err(work.refuse(inputs, &format!("keeps {uri} a copy of {owner_text}"), &advice));
     }
-    let take_over = if inputs.sync.is_some() { "add --take-over" } else { "first sync to it with --take-over" };
+    let take_over_hint = if inputs.sync.is_some() { "add --take-over" } else { "first sync to it with --take-over" };
     let is_empty =
         (copy.files == 0 && !copy.root.is_empty()) || copy.outage.as_ref().is_some_and(|outage| outage.is_missing());
     // Without --take-over, the command continues only a copy that keeps no versions, and that is either empty or a
@@ -127,14 +128,16 @@ pub(super) fn copy_to_continue<'a>(
     if inputs.takes_over() {
         Ok(Some((owner, copy)))
     } else if !copy.kept.is_empty() && (source_location(inputs).is_none() || !source::is_exclusive(inputs, owner)) {
-        Err(format!("{uri} keeps tagged versions of {owner_text}; to give them up there, {take_over}").into())
+        Err(format!("{uri} keeps tagged versions of {owner_text}; to give them up there, {take_over_hint}").into())
     } else if copy.kept.is_empty() && (differences.is_some() || is_empty) {
         Ok(Some((owner, copy)))
     } else {
         let can_share = inputs.sync.is_some() && copy.kept.is_empty();
-        let or_add = if can_share { "; to keep those whose names this source lacks, add --no-delete" } else { "" };
+        let no_delete_hint =
+            if can_share { "; to keep those whose names this source lacks, add --no-delete" } else { "" };
         Err(format!(
-            "{uri} is the copy of {owner_text}; to replace that source and remove its files, {take_over}{or_add}"
+            "{uri} is the copy of {owner_text}; to replace that source and remove its files, \
+             {take_over_hint}{no_delete_hint}"
         )
         .into())
     }
@@ -206,17 +209,18 @@ pub(super) fn check_other_work(
             && let Some(source) = source_location(inputs)
             && let Some(work) = writer_near(inputs, other, source)
         {
-            let beside = format!("sync {} --to {}-restored", argument(&source.end.uri), argument(uri));
-            let instead = format!("fetch the files with {}, and then move them into place", inputs.command(&beside));
-            return Err(work.refuse(inputs, &format!("copies {uri} the other way, to {}", source.end.uri), &instead));
+            let fetch_command = format!("sync {} --to {}-restored", argument(&source.end.uri), argument(uri));
+            let advice =
+                format!("fetch the files with {}, and then move them into place", inputs.command(&fetch_command));
+            return Err(work.refuse(inputs, &format!("copies {uri} the other way, to {}", source.end.uri), &advice));
         }
 
         // Refuse if the other dataset is written to an overlapping target. A rule, follower or schedule is tolerated if
         // this copy already exists, or if both sides only add files.
         let Some(work) = writer_near(inputs, other, target) else { continue };
-        let both_add =
+        let do_both_only_add =
             inputs.only_adds() && matches!(work, OtherWork::Operation(operation) if operation.spec.no_delete);
-        if !work.is_standing() || (is_new && !both_add) {
+        if !work.is_standing() || (is_new && !do_both_only_add) {
             let activity = format!("writes a copy of dataset {} that overlaps {uri}", other.metadata.name);
             return Err(work.refuse(inputs, &activity, "choose another target"));
         }
@@ -224,21 +228,23 @@ pub(super) fn check_other_work(
 
     // Refuse a new copy if a sync of the same dataset is just starting to write to the same target, through a Storage
     // with other settings than this command's.
-    let starting_sync =
-        inputs.known.datasets.get(&dataset.metadata.name).filter(|_| is_new).and_then(|stored_dataset| {
-            let writes_there = |operation: &&DataMigrate| {
-                other_work::targets_of(inputs, operation).into_iter().any(|(storage, copy)| {
-                    copy.as_ref() == Some(uri)
-                        && Stored::storage(inputs, storage).is_some_and(|stored| {
-                            is_registered(&storage.metadata)
-                                && stored.is_on_server_of(inputs, target)
-                                && !stored.serves(inputs, target, inputs.may_register_storages)
-                                && !stored.difference(&target.end).is_empty()
-                        })
-                })
-            };
-            other_work::operations_of(inputs, stored_dataset).into_iter().find(writes_there)
-        });
+    if !is_new {
+        return Ok(());
+    }
+    let Some(stored_dataset) = inputs.known.datasets.get(&dataset.metadata.name) else { return Ok(()) };
+    let has_other_settings = |storage: &Storage| {
+        Stored::storage(inputs, storage).is_some_and(|stored| {
+            is_registered(&storage.metadata)
+                && stored.is_on_server_of(inputs, target)
+                && !stored.serves(inputs, target, inputs.may_register_storages)
+                && !stored.difference(&target.end).is_empty()
+        })
+    };
+    let starting_sync = other_work::operations_of(inputs, stored_dataset).into_iter().find(|operation| {
+        other_work::targets_of(inputs, operation)
+            .into_iter()
+            .any(|(storage, copy_uri)| copy_uri.as_ref() == Some(uri) && has_other_settings(storage))
+    });
     starting_sync.map_or(Ok(()), |operation| {
         Err(OtherWork::Operation(operation).refuse(inputs, &format!("writes to {uri} with other settings"), ""))
     })
@@ -257,18 +263,19 @@ pub(super) fn check_overlaps(
     let meta = &dataset.metadata;
     let known = inputs.known;
     let endpoint = &route::storage_endpoint(storage, target.end.uri.clone());
-    let place =
+    let target_with_advice =
         |advice| Target { endpoint, cluster: &storage.spec.cluster, dataset: (&meta.namespace, &meta.name), advice };
-    let is_inside = |source: &Location| source.end.uri != target.end.uri && source.end.uri.contains(&target.end.uri);
-    let advice = if source_location(inputs).is_some_and(is_inside) {
+    let contains_target =
+        |source: &Location| source.end.uri != target.end.uri && source.end.uri.contains(&target.end.uri);
+    let advice = if source_location(inputs).is_some_and(contains_target) {
         "choose another target, or leave this one out of the source with --exclude"
     } else {
         "choose another target"
     };
-    overlaps::preconditions(place(advice), &overlaps::sources(dataset), &known.clusters)?;
+    overlaps::preconditions(target_with_advice(advice), &overlaps::sources(dataset), &known.clusters)?;
     let occupants = others(inputs, dataset).into_iter().flat_map(|other| overlaps::of_dataset(other, &known.storages));
     let occupants: Vec<_> = occupants.filter(|occupant| !occupant.gives_way).collect();
-    overlaps::preconditions(place("choose another target"), &occupants, &known.clusters)?;
+    overlaps::preconditions(target_with_advice("choose another target"), &occupants, &known.clusters)?;
     Ok(())
 }
 
@@ -279,14 +286,15 @@ pub(super) fn check_overlaps(
 /// remove the omitted files from the target.
 pub(super) fn fetched_time(inputs: &Inputs<'_>) -> Option<Timestamp> {
     let source = source_location(inputs)?;
-    let fetched = |other: &Dataset, target: &Location| {
+    let reverse_sync_time = |other: &Dataset, target: &Location| {
         source_at(inputs, other, target).filter(|_| source::selects_all(inputs, other))?;
         let copy = mirror_at(inputs, other, source).filter(|copy| copy.state == CopyState::Ready)?;
         // The source is only as recent as the listing with which that sync began, which was recorded as a scan.
-        let listed = other.status.as_ref()?.scanned_time;
-        Some(listed.map_or(copy.verified_time, |listed| listed.min(copy.verified_time)))
+        let listing_time = other.status.as_ref()?.scanned_time;
+        Some(listing_time.map_or(copy.verified_time, |time| time.min(copy.verified_time)))
     };
-    let latest =
-        |target: &Argument| inputs.known.datasets.values().filter_map(|other| fetched(other, target.location()?)).max();
-    inputs.targets.iter().map(latest).min()?
+    let latest_reverse_sync = |target: &Argument| {
+        inputs.known.datasets.values().filter_map(|other| reverse_sync_time(other, target.location()?)).max()
+    };
+    inputs.targets.iter().map(latest_reverse_sync).min()?
 }

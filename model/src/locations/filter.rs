@@ -22,9 +22,9 @@ pub fn settle_filter(request: &mut LocationRequest) -> Result<Vec<String>, Strin
     let includes_all_directories = request.include.iter().any(|pattern| pattern == "*/");
     if includes_all_directories && request.exclude.iter().any(|pattern| pattern == "*") {
         // Only rsync needs `--include '*/'`, so read the two lists as rsync's flags, with `--exclude '*'` last.
-        let others = request.exclude.iter().filter(|pattern| *pattern != "*").cloned().map(Flag::Exclude);
+        let other_excludes = request.exclude.iter().filter(|pattern| *pattern != "*").cloned().map(Flag::Exclude);
         let includes = request.include.iter().cloned().map(Flag::Include);
-        let flags: Vec<Flag> = others.chain(includes).chain([Flag::Exclude("*".to_owned())]).collect();
+        let flags: Vec<Flag> = other_excludes.chain(includes).chain([Flag::Exclude("*".to_owned())]).collect();
         if flags.iter().any(|flag| matches!(flag, Flag::Include(text) | Flag::Exclude(text) if text.starts_with('!'))) {
             return Err("--include '*/' takes every file in every directory: leave it out, since directories are \
                         entered anyway"
@@ -59,14 +59,16 @@ fn widened(pattern: &str) -> String {
 /// Returns a warning if a filter pattern begins with a source's full path or URI. Patterns are relative to the source,
 /// so such a pattern probably matches nothing.
 fn absolute_path_warning(pattern: &str, request: &LocationRequest) -> Option<String> {
-    let below = |source: &String| {
-        let top = source.strip_prefix("file://").unwrap_or(source).trim_end_matches('/');
-        let rest = pattern.trim_start_matches('!').strip_prefix(top)?;
-        (source.contains("://") && !top.is_empty() && rest.starts_with('/')).then(|| printable(rest))
+    let pattern_below = |source: &String| {
+        let source_root = source.strip_prefix("file://").unwrap_or(source).trim_end_matches('/');
+        let relative_pattern = pattern.trim_start_matches('!').strip_prefix(source_root)?;
+        (source.contains("://") && !source_root.is_empty() && relative_pattern.starts_with('/'))
+            .then(|| printable(relative_pattern))
     };
-    let rest = request.sources.iter().find_map(below)?;
+    let relative_pattern = request.sources.iter().find_map(pattern_below)?;
     Some(format!(
-        "the pattern '{}' probably matches nothing, because a leading / means the top of the source: write '{rest}'",
+        "the pattern '{}' probably matches nothing, because a leading / means the top of the source: write \
+         '{relative_pattern}'",
         printable(pattern)
     ))
 }
@@ -76,16 +78,17 @@ fn absolute_path_warning(pattern: &str, request: &LocationRequest) -> Option<Str
 fn refuse_exceptions(request: &LocationRequest) -> Result<(), String> {
     let exclude: Vec<String> = request.exclude.iter().filter(|pattern| *pattern != "*").cloned().collect();
     // A malformed pattern is ignored here, because the validation of the dataset refuses it later.
-    let Ok(excluded) = (SourceFilter { exclude, ..SourceFilter::default() }).compile() else { return Ok(()) };
+    let Ok(exclude_filter) = (SourceFilter { exclude, ..SourceFilter::default() }).compile() else { return Ok(()) };
     if request.include.iter().any(|pattern| pattern.starts_with('!')) {
         return Ok(());
     }
     let is_covered = |pattern: &&String| {
         // Build a sample path for the pattern by replacing each wildcard with a character that no other pattern is
         // likely to name. If even this path is excluded, the `include` pattern is taken to select nothing.
-        let path = pattern.trim_start_matches('/').replace(['*', '?'], "\u{1}");
-        let path = if path.ends_with('/') { path + "\u{1}" } else { path };
-        excluded.skips(&path, false) && (is_anchored(pattern) || excluded.skips(&format!("\u{1}/{path}"), false))
+        let sample_path = pattern.trim_start_matches('/').replace(['*', '?'], "\u{1}");
+        let sample_path = if sample_path.ends_with('/') { sample_path + "\u{1}" } else { sample_path };
+        exclude_filter.skips(&sample_path, false)
+            && (is_anchored(pattern) || exclude_filter.skips(&format!("\u{1}/{sample_path}"), false))
     };
     let Some(pattern) = request.include.iter().find(is_covered).map(|pattern| printable(pattern)) else {
         return Ok(());

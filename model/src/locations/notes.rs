@@ -23,7 +23,7 @@ fn address(uri: &Uri, options: &BTreeMap<String, String>) -> String {
 pub fn require_usable(request: &LocationRequest, location: &Location) -> Result<(), Refusal> {
     let end = &location.end;
     let verb = if end.side == Side::Source { "read" } else { "written" };
-    let how = if fluvial_kinds::lending::is_agent(&end.options) && !end.options.contains_key("endpoint") {
+    let access_details = if fluvial_kinds::lending::is_agent(&end.options) && !end.options.contains_key("endpoint") {
         // The server is not known, because the profile could not be read or is the agent's own. Name only the identity.
         format!(" with {}", end.identity())
     } else if end.uri.is_object_store() {
@@ -37,7 +37,7 @@ pub fn require_usable(request: &LocationRequest, location: &Location) -> Result<
         advice_on_sides(request, end).unwrap_or_default()
     };
     match &location.probed.problem {
-        Some(problem) => Err(format!("{} cannot be {verb}{how}: {problem}{advice}", end.uri).into()),
+        Some(problem) => Err(format!("{} cannot be {verb}{access_details}: {problem}{advice}", end.uri).into()),
         None => Ok(()),
     }
 }
@@ -89,8 +89,10 @@ impl Plan {
                 self.warnings.push(format!("rule {name} also syncs to {uri}, without the flags of this command"));
             }
             OtherWork::Operation(other) => {
-                let differs = !have_same_flags(spec, &other.spec);
-                if (is_recurring && differs && !inputs.request.dry_run) || (spec.no_delete && !other.spec.no_delete) {
+                let has_other_flags = !have_same_flags(spec, &other.spec);
+                let starts_rival_sync = is_recurring && has_other_flags && !inputs.request.dry_run;
+                let other_deletes_anyway = spec.no_delete && !other.spec.no_delete;
+                if starts_rival_sync || other_deletes_anyway {
                     let name = &other.metadata.name;
                     let cancel = inputs.command(&format!("op cancel {name}"));
                     self.warnings.push(format!(

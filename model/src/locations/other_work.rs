@@ -53,10 +53,11 @@ pub(super) fn have_same_flags(one: &DataMigrateSpec, other: &DataMigrateSpec) ->
 
 /// A dataset's unfinished DataMigrates. Those that users have started come first.
 pub(super) fn operations_of<'a>(inputs: &Inputs<'a>, dataset: &Dataset) -> Vec<&'a DataMigrate> {
-    let own = Some((dataset.metadata.namespace.as_str(), dataset.metadata.name.as_str()));
-    let mut found: Vec<_> = inputs.known.operations.iter().filter(|operation| operation.dataset() == own).collect();
-    found.sort_by_key(|operation| (is_derived(operation), !OtherWork::Operation(operation).is_standing()));
-    found
+    let dataset_key = Some((dataset.metadata.namespace.as_str(), dataset.metadata.name.as_str()));
+    let mut operations: Vec<_> =
+        inputs.known.operations.iter().filter(|operation| operation.dataset() == dataset_key).collect();
+    operations.sort_by_key(|operation| (is_derived(operation), !OtherWork::Operation(operation).is_standing()));
+    operations
 }
 
 /// The Storages that an operation writes to, each with the copy's URI if the operation names a path.
@@ -73,15 +74,18 @@ pub(super) fn targets_of<'a>(inputs: &Inputs<'a>, operation: &DataMigrate) -> Ve
 pub(super) fn on_copy<'a>(inputs: &Inputs<'a>, dataset: &'a Dataset, copy: &DatasetCopy) -> Option<OtherWork<'a>> {
     let mut rules =
         dataset.status.iter().flat_map(|status| &status.protection).flat_map(|protection| &protection.rules);
-    let exists = |name: &str| inputs.known.rules.iter().any(|rule| rule.metadata.name == name);
-    if let Some(rule) = rules.find(|rule| rule.storages.contains(&copy.storage) && exists(&rule.rule)) {
+    let rule_exists = |name: &str| inputs.known.rules.iter().any(|rule| rule.metadata.name == name);
+    if let Some(rule) = rules.find(|rule| rule.storages.contains(&copy.storage) && rule_exists(&rule.rule)) {
         return Some(OtherWork::Rule(&rule.rule));
     }
-    let is_copy = |(storage, uri): &(&Storage, Option<Uri>)| {
+    let is_this_copy = |(storage, uri): &(&Storage, Option<Uri>)| {
         copy.is_in(storage) && uri.as_ref().is_none_or(|uri| uri.to_string() == copy.uri)
     };
     let operations = operations_of(inputs, dataset);
-    operations.into_iter().find(|operation| targets_of(inputs, operation).iter().any(is_copy)).map(OtherWork::Operation)
+    operations
+        .into_iter()
+        .find(|operation| targets_of(inputs, operation).iter().any(is_this_copy))
+        .map(OtherWork::Operation)
 }
 
 /// The name of a rule that selects a dataset.

@@ -43,24 +43,28 @@ pub fn complete_end(end: &mut End, source: Option<&Location>, known: &Known) {
 /// The only target must be an existing file or have the source's extension. It counts as a directory if it is one
 /// already, or was written with a final slash.
 pub fn rename_file(request: &LocationRequest, source: &mut Location, target: &Location, known: &Known) -> Option<Uri> {
-    let [written] = &request.targets[..] else { return None };
-    let name = paths::last_part(&target.end.uri);
+    let [target_text] = &request.targets[..] else { return None };
+    let new_name = paths::last_part(&target.end.uri);
     // A numeric ending, as in `model-1.2`, is not an extension.
     let extension =
         |name: &str| Some(name.rsplit_once('.')?.1.to_lowercase()).filter(|end| end.parse::<u64>().is_err());
-    let has_same_type = extension(name).is_some() && extension(name) == extension(paths::last_part(&source.end.uri));
+    let has_same_type =
+        extension(new_name).is_some() && extension(new_name) == extension(paths::last_part(&source.end.uri));
     let mut copies = known.datasets.values().flat_map(|dataset| &dataset.status).flat_map(|status| &status.homes);
-    let renames = request.sync.is_some()
+    let is_rename = request.sync.is_some()
         && source.probed.is_file
         && source.end.uri.backend().is_some_and(|backend| backend.option(FILE_NAME_OPTION).is_some())
         && target.probed.may_be_file
-        && !written.ends_with('/')
+        && !target_text.ends_with('/')
         // `complete_end` has already taken a target with the file's own name for the directory above.
-        && Uri::parse(written).is_ok_and(|uri| uri == target.end.uri)
+        && Uri::parse(target_text).is_ok_and(|uri| uri == target.end.uri)
         && (target.probed.is_file || has_same_type)
         && !copies.any(|copy| copy.uri == target.end.uri.to_string());
-    let parent = paths::parent(&target.end.uri).filter(|_| renames)?;
-    source.end.options.insert(FILE_NAME_OPTION.to_owned(), name.to_owned());
+    if !is_rename {
+        return None;
+    }
+    let parent = paths::parent(&target.end.uri)?;
+    source.end.options.insert(FILE_NAME_OPTION.to_owned(), new_name.to_owned());
     Some(parent)
 }
 
@@ -87,7 +91,9 @@ fn is_verification(inputs: &Inputs<'_>) -> bool {
 pub fn plan(inputs: &Inputs<'_>) -> Result<Plan, Refusal> {
     let request = inputs.request;
     let has_filter = !request.include.is_empty() || !request.exclude.is_empty() || request.follow_links;
-    if let ([Argument::Location(location)], true) = (inputs.sources, is_verification(inputs)) {
+    if is_verification(inputs)
+        && let [Argument::Location(location)] = inputs.sources
+    {
         return verification(inputs, location);
     }
     if !request.path.is_empty() && inputs.target_locations().next().is_some() {
@@ -154,26 +160,27 @@ fn add_named_storages(inputs: &Inputs<'_>, plan: &mut Plan) -> Result<(), Refusa
 fn add_copy(inputs: &Inputs<'_>, location: &Location, plan: &mut Plan) -> Result<(), Refusal> {
     let uri = &location.end.uri;
     let dataset = plan.resolved.datasets[0].clone();
-    let continued = conflicts::copy_to_continue(inputs, &dataset, location)?;
-    conflicts::check_other_work(inputs, &dataset, location, continued.is_none())?;
-    let storage = match continued {
+    let existing_copy = conflicts::copy_to_continue(inputs, &dataset, location)?;
+    conflicts::check_other_work(inputs, &dataset, location, existing_copy.is_none())?;
+    let storage = match existing_copy {
         Some((owner, dataset_copy)) => target::for_copy(inputs, owner, dataset_copy, location, plan)?,
         None => target::for_new_copy(inputs, location, plan)?,
     };
     let path = Uri::parse(&storage.spec.uri).ok().and_then(|root| paths::path_within(&root, uri)).unwrap_or_default();
 
     // An existing copy is handed over to the command's dataset. A new one is checked for overlaps.
-    if let Some((owner, dataset_copy)) = continued {
+    if let Some((owner, dataset_copy)) = existing_copy {
         add_handover(owner, dataset_copy, &storage, plan);
-        let old = &owner.metadata.name;
-        let new = &dataset.metadata.name;
-        if old != new && !inputs.takes_over() {
-            let note =
-                format!("{uri} passes from dataset {old} to {new}, which has this command's source, filter and keys");
+        let old_name = &owner.metadata.name;
+        let new_name = &dataset.metadata.name;
+        if old_name != new_name && !inputs.takes_over() {
+            let note = format!(
+                "{uri} passes from dataset {old_name} to {new_name}, which has this command's source, filter and keys"
+            );
             plan.note(Topic::Effect, note);
         }
-        for (sharer, copy) in conflicts::absorbed_copies(inputs, owner, location) {
-            let from = sharer.metadata.name.clone();
+        for (sharing_dataset, copy) in conflicts::absorbed_copies(inputs, owner, location) {
+            let from = sharing_dataset.metadata.name.clone();
             plan.handovers.push(Handover { from, copy: copy.id(), storage: copy.storage.clone(), is_absorbed: true });
         }
         plan.warn_of_other_work(inputs, other_work::on_copy(inputs, owner, dataset_copy), uri);
@@ -217,15 +224,21 @@ fn add_handover(owner: &Dataset, copy: &DatasetCopy, storage: &Storage, plan: &m
     plan.handovers.push(handover);
 }
 
-/// Moves a copy's record to the dataset `to` and into `storage`. `from` is the copy's present dataset, or `None` if
-/// that is `to`. Returns false if the copy is gone or is being written.
-pub fn hand_over(handover: &Handover, from: Option<&mut Dataset>, to: &mut Dataset, storage: &Storage) -> bool {
-    let changes_dataset = from.is_some();
-    let homes = &mut from.unwrap_or(&mut *to).status.get_or_insert_default().homes;
-    let Some(index) = homes.iter().position(|copy| copy.id() == handover.copy && copy.keeping.pass.is_none()) else {
+/// Moves a copy's record to `new_owner` and into `storage`. `old_owner` is `None` if the copy stays with its dataset.
+///
+/// Returns false if the copy is gone or is being written.
+pub fn hand_over(
+    handover: &Handover,
+    old_owner: Option<&mut Dataset>,
+    new_owner: &mut Dataset,
+    storage: &Storage,
+) -> bool {
+    let changes_dataset = old_owner.is_some();
+    let copies = &mut old_owner.unwrap_or(&mut *new_owner).status.get_or_insert_default().homes;
+    let Some(index) = copies.iter().position(|copy| copy.id() == handover.copy && copy.keeping.pass.is_none()) else {
         return false;
     };
-    let mut copy = homes.remove(index);
+    let mut copy = copies.remove(index);
 
     // Another copy in the same directory takes over the files, so this record is simply dropped.
     if handover.is_absorbed {
@@ -244,7 +257,7 @@ pub fn hand_over(handover: &Handover, from: Option<&mut Dataset>, to: &mut Datas
         copy.claim.description = None;
         copy.claim.writing = None;
     }
-    to.status.get_or_insert_default().homes.push(copy);
+    new_owner.status.get_or_insert_default().homes.push(copy);
     true
 }
 
@@ -252,18 +265,18 @@ pub fn hand_over(handover: &Handover, from: Option<&mut Dataset>, to: &mut Datas
 /// location that was synced in both directions is both, and then the latest sync decides.
 fn verification(inputs: &Inputs<'_>, location: &Location) -> Result<Plan, Refusal> {
     // Collect (time of the last sync, dataset, copy) for each use of the location. No copy means that it is the source.
-    let mut matches = Vec::new();
+    let mut location_uses = Vec::new();
     for dataset in inputs.known.datasets.values() {
-        let homes = dataset.status.iter().flat_map(|status| &status.homes);
-        let synced = source_at(inputs, dataset, location)
-            .and_then(|_| homes.map(|dataset_copy| dataset_copy.verified_time).max());
-        matches.extend(synced.map(|time| (time, dataset, None)));
+        let copies = dataset.status.iter().flat_map(|status| &status.homes);
+        let last_sync_time = source_at(inputs, dataset, location)
+            .and_then(|_| copies.map(|dataset_copy| dataset_copy.verified_time).max());
+        location_uses.extend(last_sync_time.map(|time| (time, dataset, None)));
         let copy = mirror_at(inputs, dataset, location).or_else(|| mirror_of_file(inputs, dataset, location));
-        matches.extend(copy.map(|dataset_copy| (dataset_copy.verified_time, dataset, Some(dataset_copy))));
+        location_uses.extend(copy.map(|dataset_copy| (dataset_copy.verified_time, dataset, Some(dataset_copy))));
     }
-    matches.sort_by_key(|(time, ..)| *time);
+    location_uses.sort_by_key(|(time, ..)| *time);
     let uri = &location.end.uri;
-    let Some((_, dataset, copy)) = matches.pop() else {
+    let Some((_, dataset, copy)) = location_uses.pop() else {
         return Err(Refusal::from(format!(
             "nothing has been synced from or to {uri}; to compare two locations, name both: fluvial verify SOURCE TARGET"
         )));
@@ -271,7 +284,7 @@ fn verification(inputs: &Inputs<'_>, location: &Location) -> Result<Plan, Refusa
     let mut plan = Plan::default();
 
     // Warn about the other matches, which this command does not check.
-    for (_, other, other_copy) in &matches {
+    for (_, other, other_copy) in &location_uses {
         let name = &other.metadata.name;
         let command = inputs.command(&format!("verify {name}"));
         if other_copy.is_some() == copy.is_some() {
@@ -290,14 +303,15 @@ fn verification(inputs: &Inputs<'_>, location: &Location) -> Result<Plan, Refusa
             // Use the command's keys, but keep the Storage's own options for how the copy is read and written.
             let mut location = location.clone();
             location.end.uri = Uri::parse(&dataset_copy.uri).unwrap_or(location.end.uri);
-            if let Some(stored) = Stored::storage(inputs, storage) {
-                stored.keep_behaviour(&mut location.end);
+            if let Some(stored_storage) = Stored::storage(inputs, storage) {
+                stored_storage.keep_behaviour(&mut location.end);
             }
             let storage = target::for_copy(inputs, dataset, dataset_copy, &location, &mut plan)?;
             add_handover(dataset, dataset_copy, &storage, &mut plan);
             // The Storage may hold other copies of the dataset, which the command must neither check nor repair.
-            let below = dataset_copy.uri.strip_prefix(storage.spec.uri.trim_end_matches('/')).unwrap_or_default();
-            let path = Some(below.trim_matches('/')).filter(|path| !path.is_empty()).unwrap_or("/");
+            let path_in_storage =
+                dataset_copy.uri.strip_prefix(storage.spec.uri.trim_end_matches('/')).unwrap_or_default();
+            let path = Some(path_in_storage.trim_matches('/')).filter(|path| !path.is_empty()).unwrap_or("/");
             plan.resolved.storages.push((storage, path.to_owned()));
         }
         None => add_named_storages(inputs, &mut plan)?,

@@ -16,13 +16,15 @@ pub fn may_be_repeat(inputs: &Inputs<'_>, ends: &[End]) -> bool {
         let is_recurring = spec.follow.is_some() || !spec.common.schedule.is_empty();
         spec.mode == MigrateMode::Sync && !is_recurring && !spec.take_over && !spec.delete_foreign
     });
-    let homes = || inputs.known.datasets.values().flat_map(|dataset| &dataset.status).flat_map(|status| &status.homes);
-    let is_known = |end: &End| end.side == Side::Source || homes().any(|copy| copy.uri == end.uri.to_string());
+    let recorded_copies =
+        || inputs.known.datasets.values().flat_map(|dataset| &dataset.status).flat_map(|status| &status.homes);
+    let is_source_or_has_copy =
+        |end: &End| end.side == Side::Source || recorded_copies().any(|copy| copy.uri == end.uri.to_string());
     is_plain_sync
         && !inputs.request.dry_run
         && inputs.request.rule.is_none()
         && ends.iter().any(|end| !end.uri.is_folder())
-        && ends.iter().all(is_known)
+        && ends.iter().all(is_source_or_has_copy)
 }
 
 /// Whether a sync only repeats an earlier one: a dataset has exactly its source, and an intact copy at each target with

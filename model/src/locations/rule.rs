@@ -55,20 +55,21 @@ fn argument(location: &str) -> String {
 /// Returns the directories in which a rule would keep restore points, so that an agent can try them. There is one for
 /// each target that has been tried and lies in an automatically registered Storage.
 pub fn restore_point_areas(targets: &[Argument], resolved: &Resolved) -> Vec<Location> {
-    let area = |target: &Location| {
+    let area_of = |target: &Location| {
         let (storage, _) = resolved.storages.iter().find(|(storage, path)| {
             let root = Uri::parse(&storage.spec.uri);
-            let copy = if path.is_empty() { root } else { root.and_then(|root| root.join(path)) };
+            let copy_uri = if path.is_empty() { root } else { root.and_then(|root| root.join(path)) };
             is_registered(&storage.metadata)
                 && storage.spec.options == target.end.options
-                && copy.is_ok_and(|copy| copy == target.end.uri)
+                && copy_uri.is_ok_and(|uri| uri == target.end.uri)
         })?;
         let mut area = target.clone();
         area.end.uri = Uri::parse(&storage.spec.uri).ok()?.join(DIRECTORY).ok()?;
         Some(area)
     };
-    let tried = targets.iter().filter_map(Argument::location).filter(|target| target.probed != Probed::default());
-    tried.filter_map(area).collect()
+    let tried_targets =
+        targets.iter().filter_map(Argument::location).filter(|target| target.probed != Probed::default());
+    tried_targets.filter_map(area_of).collect()
 }
 
 /// Fails if the agent's findings (`probed`) show that restore points cannot be written to the directory `area`.

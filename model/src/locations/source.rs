@@ -59,14 +59,14 @@ fn keeps_filter(inputs: &Inputs<'_>, dataset: &Dataset) -> bool {
 
 /// Whether a dataset already has the filter that the command asks for, or keeps its own.
 fn has_wanted_filter(inputs: &Inputs<'_>, dataset: &Dataset) -> bool {
-    let stored = filter_of(dataset);
-    let mut asked = asked_filter(inputs.request);
+    let stored_filter = filter_of(dataset);
+    let mut requested_filter = asked_filter(inputs.request);
     // Earlier releases stored the same flags without the pattern `ONLY_FILES`. Ignore it while other work reads the
     // dataset, so that repeating the command of an existing follower or rule still matches its dataset.
-    if stored != asked && other_work::reads(inputs, dataset) {
-        asked.include.pop_if(|pattern| pattern == ONLY_FILES);
+    if stored_filter != requested_filter && other_work::reads(inputs, dataset) {
+        requested_filter.include.pop_if(|pattern| pattern == ONLY_FILES);
     }
-    stored == asked || keeps_filter(inputs, dataset)
+    stored_filter == requested_filter || keeps_filter(inputs, dataset)
 }
 
 /// The dataset that would be registered for a location.
@@ -134,17 +134,17 @@ pub(super) fn candidates<'a>(inputs: &Inputs<'a>, location: &Location) -> Vec<(&
         dataset.metadata.deletion_timestamp.is_none()
             && dataset.status.as_ref().is_none_or(|status| status.rollback.is_none())
     };
-    let current = inputs.known.datasets.values().filter(is_current);
-    let mut found: Vec<_> =
-        current.filter_map(|dataset| Some((dataset, source_at(inputs, dataset, location)?))).collect();
-    found.sort_by_key(|(dataset, source)| {
+    let current_datasets = inputs.known.datasets.values().filter(is_current);
+    let mut candidates: Vec<_> =
+        current_datasets.filter_map(|dataset| Some((dataset, source_at(inputs, dataset, location)?))).collect();
+    candidates.sort_by_key(|(dataset, source)| {
         (
             copies_at_targets(inputs, dataset) == 0,
             !keeps_filter(inputs, dataset),
             !difference(inputs, dataset, source, location).is_empty(),
         )
     });
-    found
+    candidates
 }
 
 /// Whether the command can read a location through this dataset as it is, with the dataset's filter and stored keys.
@@ -163,24 +163,24 @@ pub(super) fn resolve(inputs: &Inputs<'_>, location: &Location, plan: &mut Plan)
     let candidates = candidates(inputs, location);
 
     // Warn if a dataset has this source with a filter, but the command gives none.
-    if let Some((filtered, _)) = candidates.iter().find(|(dataset, _)| bypasses_filter(inputs, dataset)) {
-        let SourceFilter { include, exclude, .. } = filter_of(filtered);
+    if let Some((filtered_dataset, _)) = candidates.iter().find(|(dataset, _)| bypasses_filter(inputs, dataset)) {
+        let SourceFilter { include, exclude, .. } = filter_of(filtered_dataset);
         let flag = |name: &'static str| move |pattern: &String| format!("--{name} '{pattern}'");
         let flags: Vec<_> = include.iter().map(flag("include")).chain(exclude.iter().map(flag("exclude"))).collect();
-        let effect = if keeps_filter(inputs, filtered) {
+        let effect = if keeps_filter(inputs, filtered_dataset) {
             "and its rule keeps that filter"
         } else {
             "but this command has no filter and copies every file"
         };
         plan.warnings.push(format!(
             "dataset {} has this source with {}, {effect}",
-            filtered.metadata.name,
+            filtered_dataset.metadata.name,
             flags.join(" ")
         ));
     }
 
     // Return the first dataset that fits as it is, or choose the first that may be changed to fit.
-    let mut chosen = None;
+    let mut dataset_to_change = None;
     for (dataset, source) in &candidates {
         if serves(inputs, dataset, source, location) {
             let identity = format!("the keys of dataset {}", dataset.metadata.name);
@@ -196,7 +196,7 @@ pub(super) fn resolve(inputs: &Inputs<'_>, location: &Location, plan: &mut Plan)
             || (!other_work::reads(inputs, dataset) && source.is_on_server_of(inputs, location));
         let fits = is_changeable(dataset) && difference.behaviour.is_empty() && may_get_keys;
         if fits || is_exclusive(inputs, dataset) {
-            chosen = Some(*dataset);
+            dataset_to_change = Some(*dataset);
             break;
         }
     }
@@ -208,7 +208,7 @@ pub(super) fn resolve(inputs: &Inputs<'_>, location: &Location, plan: &mut Plan)
             && inputs.target_locations().any(|target| mirror_at(inputs, dataset, target).is_some())
             && is_exclusive(inputs, dataset)
     };
-    Ok(match chosen.or_else(|| inputs.known.datasets.values().find(is_renamed)) {
+    Ok(match dataset_to_change.or_else(|| inputs.known.datasets.values().find(is_renamed)) {
         Some(dataset) => change(inputs, dataset, location, plan),
         None => register(inputs, location, plan),
     })
@@ -278,49 +278,50 @@ fn register(inputs: &Inputs<'_>, location: &Location, plan: &mut Plan) -> Datase
 
 /// Returns an existing dataset with the command's source, filter and keys. Adds a note on what changes, and the new
 /// Secret, to the plan.
-fn change(inputs: &Inputs<'_>, existing: &Dataset, location: &Location, plan: &mut Plan) -> Dataset {
-    let name = &existing.metadata.name;
+fn change(inputs: &Inputs<'_>, old_dataset: &Dataset, location: &Location, plan: &mut Plan) -> Dataset {
+    let name = &old_dataset.metadata.name;
 
     // Take the location, options and filter from the command, and the other settings from the old source.
-    let mut wanted = new_dataset(inputs.request, inputs.caller, name, location);
+    let mut requested_dataset = new_dataset(inputs.request, inputs.caller, name, location);
     let Mount { mount_point, options, encrypt_options, include, exclude, follow_links, .. } =
-        wanted.spec.mounts.remove(0);
-    let old = &existing.spec.mounts[0];
-    let mut mount = Mount { mount_point, options, encrypt_options, include, exclude, follow_links, ..old.clone() };
-    if keeps_filter(inputs, existing) {
-        mount.include.clone_from(&old.include);
-        mount.exclude.clone_from(&old.exclude);
-        mount.follow_links = old.follow_links;
+        requested_dataset.spec.mounts.remove(0);
+    let old_mount = &old_dataset.spec.mounts[0];
+    let mut mount =
+        Mount { mount_point, options, encrypt_options, include, exclude, follow_links, ..old_mount.clone() };
+    if keeps_filter(inputs, old_dataset) {
+        mount.include.clone_from(&old_mount.include);
+        mount.exclude.clone_from(&old_mount.exclude);
+        mount.follow_links = old_mount.follow_links;
     }
-    if old.exclude.contains(&own_files())
-        || (contains_storage(inputs, location) && !other_work::reads(inputs, existing))
+    if old_mount.exclude.contains(&own_files())
+        || (contains_storage(inputs, location) && !other_work::reads(inputs, old_dataset))
     {
         leave_out_own_files(&mut mount);
     }
-    let mut dataset = existing.clone();
-    dataset.metadata.generation += i64::from(mount != *old);
+    let mut dataset = old_dataset.clone();
+    dataset.metadata.generation += i64::from(mount != *old_mount);
     dataset.spec.mounts = vec![mount];
 
     // Tell the user what changes. `difference` is `None` if the source is another location altogether.
-    let object = format!("dataset {name}");
+    let dataset_label = format!("dataset {name}");
     let difference =
-        source_at(inputs, existing, location).map(|source| difference(inputs, existing, &source, location));
+        source_at(inputs, old_dataset, location).map(|source| difference(inputs, old_dataset, &source, location));
     match &difference {
         None => {
-            let clusters = wanted.metadata.annotations.remove_entry(annotations::SOURCE_CLUSTERS);
+            let clusters = requested_dataset.metadata.annotations.remove_entry(annotations::SOURCE_CLUSTERS);
             dataset.metadata.annotations.remove(annotations::SOURCE_CLUSTERS);
             dataset.metadata.annotations.extend(clusters);
-            plan.note_changed(inputs, &object, &format!("source {}", location.end.uri));
+            plan.note_changed(inputs, &dataset_label, &format!("source {}", location.end.uri));
         }
         Some(difference) if !difference.behaviour.is_empty() => {
-            plan.note_changed(inputs, &object, "filter and options")
+            plan.note_changed(inputs, &dataset_label, "filter and options")
         }
         Some(difference) if difference.access.iter().any(|name| is_identity_option(name)) => {
-            plan.note_changed(inputs, &object, "keys");
+            plan.note_changed(inputs, &dataset_label, "keys");
         }
         Some(_) => {}
     }
-    let has_other_secret = dataset.spec.mounts[0].encrypt_options != old.encrypt_options;
+    let has_other_secret = dataset.spec.mounts[0].encrypt_options != old_mount.encrypt_options;
     if has_other_secret || difference.is_none_or(|difference| !difference.is_empty()) {
         plan.resolved.secrets.push(secret(&dataset, location));
     }

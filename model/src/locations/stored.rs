@@ -203,17 +203,17 @@ impl<'a> Stored<'a> {
     /// The options, including secret ones, in which `end` differs from this object, split by whether they affect only
     /// access or also behaviour.
     pub(super) fn difference(&self, end: &End) -> Difference {
-        let stored = self.options.keys().chain(self.secrets.keys());
-        let names: BTreeSet<&String> = stored.chain(end.options.keys()).chain(end.secrets.0.keys()).collect();
+        let stored_names = self.options.keys().chain(self.secrets.keys());
+        let names: BTreeSet<&String> = stored_names.chain(end.options.keys()).chain(end.secrets.0.keys()).collect();
         let differs = |name: &&String| {
             self.options.get(*name) != end.options.get(*name)
                 || self.secrets.get(*name).copied() != end.secrets.0.get(*name).map(Some)
         };
         // Adding `skip_unsupported` counts as access, because it only makes a source readable that was unreadable
         // before.
-        let only_tolerates = |name: &str| name == SKIP_UNSUPPORTED && !self.options.contains_key(name);
+        let adds_skip_unsupported = |name: &str| name == SKIP_UNSUPPORTED && !self.options.contains_key(name);
         let is_access =
-            |name: &String| is_identity_option(name) || ADDRESS.contains(&name.as_str()) || only_tolerates(name);
+            |name: &String| is_identity_option(name) || ADDRESS.contains(&name.as_str()) || adds_skip_unsupported(name);
         let (access, behaviour) = names.into_iter().filter(differs).cloned().partition(is_access);
         Difference { access, behaviour }
     }

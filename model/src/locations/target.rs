@@ -53,16 +53,16 @@ fn is_free(plan: &Plan, name: &str) -> bool {
 /// the copy would take up all of it.
 fn storages_containing<'a>(inputs: &Inputs<'a>, location: &Location, plan: &Plan) -> Vec<(&'a Storage, Stored<'a>)> {
     let uri = &location.end.uri;
-    let all = inputs.known.storages.values();
-    let free =
-        all.filter(|storage| storage.metadata.deletion_timestamp.is_none() && is_free(plan, &storage.metadata.name));
-    let mut containing: Vec<_> = free
+    let all_storages = inputs.known.storages.values();
+    let free_storages = all_storages
+        .filter(|storage| storage.metadata.deletion_timestamp.is_none() && is_free(plan, &storage.metadata.name));
+    let mut candidates: Vec<_> = free_storages
         .filter_map(|storage| Some((storage, Stored::storage(inputs, storage)?)))
         .filter(|(_, stored)| if inputs.is_single() { stored.uri.contains(uri) } else { stored.uri == *uri })
         .filter(|(_, stored)| stored.is_on_server_of(inputs, location))
         .collect();
-    containing.sort_by_key(|(_, stored)| (stored.uri == *uri, std::cmp::Reverse(stored.uri.path().len())));
-    containing
+    candidates.sort_by_key(|(_, stored)| (stored.uri == *uri, std::cmp::Reverse(stored.uri.path().len())));
+    candidates
 }
 
 /// Whether the target is written with the stored keys of a Storage, so that the command's keys are not needed. This is
@@ -83,26 +83,25 @@ pub(super) fn for_new_copy(inputs: &Inputs<'_>, location: &Location, plan: &mut 
     let root = paths::parent(uri).filter(|_| inputs.is_single() && location.probed.may_use_parent);
     let root = root.unwrap_or_else(|| uri.clone());
     let candidates = storages_containing(inputs, location, plan);
-    for (storage, stored) in &candidates {
-        if stored.serves(inputs, location, is_changeable(inputs, storage)) {
-            return use_as_it_is(inputs, storage, stored, location, plan);
+    for (storage, stored_storage) in &candidates {
+        if stored_storage.serves(inputs, location, is_changeable(inputs, storage)) {
+            return use_as_it_is(inputs, storage, stored_storage, location, plan);
         }
     }
-    match candidates.first() {
-        _ if inputs.may_register_storages => at_root(inputs, &root, location, plan),
-        Some((storage, stored)) => use_as_it_is(inputs, storage, stored, location, plan),
-        None => {
-            let storages = inputs.known.storages.iter().map(|(name, storage)| format!("{name} ({})", storage.spec.uri));
-            let choices = storages.collect::<Vec<_>>().join(", ");
-            let choices =
-                if choices.is_empty() { "you have none".to_owned() } else { format!("choose one of {choices}") };
-            Err(Refusal::from(format!(
-                "{uri} lies in no Storage that you may use: {choices}. An administrator adds one with `fluvial storage \
-                 create NAME --uri {uri}` and `fluvial namespace allow {} --storage NAME`",
-                inputs.caller.namespace
-            )))
-        }
+    if inputs.may_register_storages {
+        return at_root(inputs, &root, location, plan);
     }
+    if let Some((storage, stored_storage)) = candidates.first() {
+        return use_as_it_is(inputs, storage, stored_storage, location, plan);
+    }
+    let storages = inputs.known.storages.iter().map(|(name, storage)| format!("{name} ({})", storage.spec.uri));
+    let choices = storages.collect::<Vec<_>>().join(", ");
+    let choices = if choices.is_empty() { "you have none".to_owned() } else { format!("choose one of {choices}") };
+    Err(Refusal::from(format!(
+        "{uri} lies in no Storage that you may use: {choices}. An administrator adds one with `fluvial storage \
+         create NAME --uri {uri}` and `fluvial namespace allow {} --storage NAME`",
+        inputs.caller.namespace
+    )))
 }
 
 /// Chooses the Storage for a target that already holds a copy of dataset `owner`, and prefers the copy's present
@@ -118,25 +117,27 @@ pub(super) fn for_copy<'a>(
     plan: &mut Plan,
 ) -> Result<Storage, Refusal> {
     let storage = inputs.known.storages.get(&copy.storage);
-    let Some((storage, stored)) = storage.and_then(|storage| Some((storage, Stored::storage(inputs, storage)?))) else {
+    let Some((storage, stored_storage)) =
+        storage.and_then(|storage| Some((storage, Stored::storage(inputs, storage)?)))
+    else {
         return for_new_copy(inputs, location, plan);
     };
-    if !is_changeable(inputs, storage) || stored.serves(inputs, location, true) {
-        return use_as_it_is(inputs, storage, &stored, location, plan);
+    if !is_changeable(inputs, storage) || stored_storage.serves(inputs, location, true) {
+        return use_as_it_is(inputs, storage, &stored_storage, location, plan);
     }
     let end = &location.end;
-    let difference = stored.difference(end);
+    let difference = stored_storage.difference(end);
     let work = other_work::on_copy(inputs, owner, copy);
     let is_exclusive = !other_work::uses(inputs, storage, 1);
     // A user gives a follower or a rule new keys by repeating the command. The Storage's other copies get these keys
     // too, so the keys must reach those copies and must not expire sooner.
-    let reaches_all = location.probed.may_use_parent || inputs.known.copies.get(&copy.storage).is_none_or(|n| *n <= 1);
-    let may_renew_keys = (work.is_some_and(other_work::OtherWork::is_standing)
-        || (stored.has_agents_profile(inputs, end) && stored.is_on_server_of(inputs, location))
-        || !difference.access.iter().any(|name| is_identity_option(name)))
-        && difference.behaviour.is_empty()
-        && !stored.outlasts(end)
-        && reaches_all;
+    let keys_reach_all_copies =
+        location.probed.may_use_parent || inputs.known.copies.get(&copy.storage).is_none_or(|count| *count <= 1);
+    let may_take_keys = work.is_some_and(other_work::OtherWork::is_standing)
+        || (stored_storage.has_agents_profile(inputs, end) && stored_storage.is_on_server_of(inputs, location))
+        || !difference.access.iter().any(|name| is_identity_option(name));
+    let may_renew_keys =
+        may_take_keys && difference.behaviour.is_empty() && !stored_storage.outlasts(end) && keys_reach_all_copies;
     if !difference.behaviour.is_empty() {
         plan.warnings.push(format!(
             "the last sync to {} differed in {}; files that are up to date are not written again",
@@ -148,23 +149,23 @@ pub(super) fn for_copy<'a>(
     // Give the present Storage the command's options and keys, if that harms no other copy.
     if is_free(plan, &copy.storage) && (difference.is_empty() || is_exclusive || may_renew_keys) {
         plan.use_identity(inputs, location)?;
-        return Ok(change(inputs, storage, &stored, location, plan));
+        return Ok(change(inputs, storage, &stored_storage, location, plan));
     }
 
     // Otherwise the copy must move to another Storage, which is refused while other work uses the copy.
     if let Some(work) = work {
         // Check the keys first, because keys that do not work are a likelier mistake than a conflict with other work.
         require_usable(inputs.request, location)?;
-        let differing = if difference.behaviour.is_empty() {
+        let what_differs = if difference.behaviour.is_empty() {
             "keys than this command".to_owned()
         } else {
             format!("settings than this command ({})", difference.behaviour.join(", "))
         };
-        let activity = format!("writes to {} with other {differing}", end.uri);
+        let activity = format!("writes to {} with other {what_differs}", end.uri);
         let sync_by_name = inputs.command(&format!("sync {} --to {} --wait", owner.metadata.name, copy.storage));
         return Err(work.refuse(inputs, &activity, &format!("to sync with its settings, run {sync_by_name}")));
     }
-    at_root(inputs, &stored.uri, location, plan)
+    at_root(inputs, &stored_storage.uri, location, plan)
 }
 
 /// Plans to write through a Storage with its stored options and keys. Refuses if the user gave an option that changes
@@ -206,15 +207,15 @@ fn at_root(inputs: &Inputs<'_>, root: &Uri, location: &Location, plan: &mut Plan
     let mut candidates = storages_containing(inputs, location, plan);
     candidates
         .retain(|(storage, stored)| stored.uri == *root && is_changeable(inputs, storage) && !storage.spec.draining);
-    let equal = candidates.iter().find(|(_, stored)| stored.difference(&location.end).is_empty());
+    let equal_storage = candidates.iter().find(|(_, stored)| stored.difference(&location.end).is_empty());
     // A rule for several datasets names the Storage itself as its target. Repeating its command with new keys must
     // update that Storage, even though it is in use.
-    let is_renewed = |stored: &Stored<'_>| {
+    let gets_new_keys = |stored: &Stored<'_>| {
         !inputs.is_single() && stored.difference(&location.end).behaviour.is_empty() && !stored.outlasts(&location.end)
     };
-    let spare =
-        || candidates.iter().find(|(storage, stored)| !other_work::uses(inputs, storage, 0) || is_renewed(stored));
-    if let Some((storage, stored)) = equal.or_else(spare) {
+    let find_changeable_storage =
+        || candidates.iter().find(|(storage, stored)| !other_work::uses(inputs, storage, 0) || gets_new_keys(stored));
+    if let Some((storage, stored)) = equal_storage.or_else(find_changeable_storage) {
         return Ok(change(inputs, storage, stored, location, plan));
     }
     let name = paths::free_name(root, |name| inputs.known.storages.contains_key(name) || !is_free(plan, name));
@@ -230,21 +231,21 @@ fn at_root(inputs: &Inputs<'_>, root: &Uri, location: &Location, plan: &mut Plan
 /// Secret to the plan, and also a note if the keys or an option that affects behaviour have changed.
 fn change(
     inputs: &Inputs<'_>,
-    existing: &Storage,
-    stored: &Stored<'_>,
+    old_storage: &Storage,
+    stored_storage: &Stored<'_>,
     location: &Location,
     plan: &mut Plan,
 ) -> Storage {
-    let name = &existing.metadata.name;
-    let mut storage = existing.clone();
-    let difference = stored.difference(&location.end);
+    let name = &old_storage.metadata.name;
+    let mut storage = old_storage.clone();
+    let difference = stored_storage.difference(&location.end);
     if difference.is_empty() {
         return storage;
     }
-    let wanted = new_storage(name, &stored.uri, location).spec;
-    storage.spec.options = wanted.options;
-    storage.spec.encrypt_options = wanted.encrypt_options;
-    storage.metadata.generation += i64::from(storage.spec != existing.spec);
+    let requested_spec = new_storage(name, &stored_storage.uri, location).spec;
+    storage.spec.options = requested_spec.options;
+    storage.spec.encrypt_options = requested_spec.encrypt_options;
+    storage.metadata.generation += i64::from(storage.spec != old_storage.spec);
     plan.resolved.secrets.push(secret(name, location));
     if !difference.behaviour.is_empty() {
         plan.note_changed(inputs, &format!("Storage {name}"), "options");

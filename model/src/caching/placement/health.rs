@@ -52,10 +52,11 @@ pub fn obstacle(inputs: &Inputs<'_>) -> Option<Readiness> {
     if let Some(time) = status.expired_at {
         return Some(Readiness::new(Health::Stalled, "Expired", format!("it expired at {time}")));
     }
-    let datasets = missing_datasets.iter().take(MAX_NAMED).map(|name| format!("no dataset {name}"));
-    let missing: Vec<String> = missing_clusters(placement, clusters).map(|(_, why)| why).chain(datasets).collect();
-    if !missing.is_empty() {
-        return Some(Readiness::new(health_if_user_must_act, "NotFound", missing.join("; ")));
+    let dataset_problems = missing_datasets.iter().take(MAX_NAMED).map(|name| format!("no dataset {name}"));
+    let missing_objects: Vec<String> =
+        missing_clusters(placement, clusters).map(|(_, why)| why).chain(dataset_problems).collect();
+    if !missing_objects.is_empty() {
+        return Some(Readiness::new(health_if_user_must_act, "NotFound", missing_objects.join("; ")));
     }
     if status.datasets == 0 {
         return Some(Readiness::new(health_if_user_must_act, "NoDatasets", "no dataset matches the selector"));
@@ -75,7 +76,7 @@ pub fn obstacle(inputs: &Inputs<'_>) -> Option<Readiness> {
 
     // Too few clusters are chosen, so report why the others were refused.
     let is_wanted = |name: &String| !is_chosen(name) && (choice.names.is_empty() || choice.names.contains(name));
-    let refused = || decision.reasons.iter().filter(|(name, _)| is_wanted(name));
+    let refusals = || decision.reasons.iter().filter(|(name, _)| is_wanted(name));
     // A cluster that is rejected only because it is not Ready is waited for, since its agent may be about to connect.
     let is_awaited = |name: &String| {
         let is_otherwise_eligible = |cluster: &Cluster| super::exclusion(choice, cluster).is_none();
@@ -84,10 +85,10 @@ pub fn obstacle(inputs: &Inputs<'_>) -> Option<Readiness> {
             .is_some_and(|cluster| cluster.state() != ClusterState::Ready && is_otherwise_eligible(cluster))
     };
     let health =
-        if refused().any(|(name, _)| is_awaited(name)) { Health::Reconciling } else { health_if_user_must_act };
-    let chosen = format!("too few clusters, {} chosen", decision.clusters.len());
-    let reasons = refused().take(MAX_NAMED).map(|(name, why)| format!("{name}: {why}"));
-    Some(Readiness::new(health, "TooFewClusters", [chosen].into_iter().chain(reasons).collect::<Vec<_>>().join("; ")))
+        if refusals().any(|(name, _)| is_awaited(name)) { Health::Reconciling } else { health_if_user_must_act };
+    let summary = format!("too few clusters, {} chosen", decision.clusters.len());
+    let reasons = refusals().take(MAX_NAMED).map(|(name, why)| format!("{name}: {why}"));
+    Some(Readiness::new(health, "TooFewClusters", [summary].into_iter().chain(reasons).collect::<Vec<_>>().join("; ")))
 }
 
 /// A not-ready verdict that names the chosen clusters whose agents have stopped responding, so that their last reports

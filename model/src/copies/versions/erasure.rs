@@ -58,21 +58,24 @@ pub fn erase(
     rewritten: &BTreeMap<String, Built>,
 ) -> Result<Erasure, Refusal> {
     check(status, rewritten)?;
-    let keepers = status.homes.iter().filter(|copy| copy.kept.iter().any(|root| rewritten.contains_key(root)));
-    let mut erasure = Erasure { storages: keepers.map(|copy| copy.storage.clone()).collect(), ..Erasure::default() };
+    let affected_copies = status.homes.iter().filter(|copy| copy.kept.iter().any(|root| rewritten.contains_key(root)));
+    let mut erasure =
+        Erasure { storages: affected_copies.map(|copy| copy.storage.clone()).collect(), ..Erasure::default() };
     status.next_version = status.next_version.max(status.versions.last().map_or(0, |last| last.number + 1));
     // If two versions become equal, the later one must stay. So the versions are rewritten from newest to oldest.
-    for at in (0..status.versions.len()).rev() {
-        let Some(Built { root, totals }) = rewritten.get(&status.versions[at].root) else { continue };
-        let old = status.versions.remove(at);
+    for index in (0..status.versions.len()).rev() {
+        let Some(Built { root, totals }) = rewritten.get(&status.versions[index].root) else { continue };
+        let old_version = status.versions.remove(index);
         let root = root.to_string();
-        let current = status.version;
-        status.homes.iter_mut().for_each(|copy| replace_root(copy, path, &old.root, &root));
-        let same = status.versions.iter_mut().find(|other| other.has_root(&root));
-        let merged_into = same.as_ref().map(|same| same.number);
-        erasure.versions.insert(0, ErasedVersion { number: old.number, tags: old.tags.clone(), merged_into });
-        if let Some(same) = same {
-            merge(same, old, current);
+        let current_number = status.version;
+        status.homes.iter_mut().for_each(|copy| replace_root(copy, path, &old_version.root, &root));
+        let equal_version = status.versions.iter_mut().find(|other| other.has_root(&root));
+        let merged_into = equal_version.as_ref().map(|version| version.number);
+        erasure
+            .versions
+            .insert(0, ErasedVersion { number: old_version.number, tags: old_version.tags.clone(), merged_into });
+        if let Some(equal_version) = equal_version {
+            merge(equal_version, old_version, current_number);
             continue;
         }
         let files = totals.files;
@@ -81,9 +84,15 @@ pub fn erase(
         let listing = listing_hash(&root);
         // `contents_root` is dropped because the description of the version's tables and README may contain the erased
         // file's name, columns or text.
-        let old = Version { aliases: Vec::new(), known_digests: None, contents_root: None, compared_with: None, ..old };
-        let version = Version { root, listing, files, directories, bytes, ..old };
-        status.versions.insert(at, version);
+        let old_version = Version {
+            aliases: Vec::new(),
+            known_digests: None,
+            contents_root: None,
+            compared_with: None,
+            ..old_version
+        };
+        let version = Version { root, listing, files, directories, bytes, ..old_version };
+        status.versions.insert(index, version);
     }
     status.homes.iter_mut().for_each(|copy| copy.keeping.needs_cleanup = true);
     // The manifests in each copy's stored description still name the erased path, so it is written from scratch.

@@ -27,13 +27,13 @@ pub fn keeping(dataset: &Dataset, version: &Version) -> Keeping {
     const NO_COPY: &str = "no Storage has a copy of it";
     let Some(status) = &dataset.status else { return Keeping::NotKept(NO_COPY.to_owned()) };
     let mut storages = BTreeSet::new();
-    let mut pending = None;
-    let mut obstacle = None;
+    let mut pending_answer = None;
+    let mut negative_answer = None;
     for answer in status.homes.iter().filter_map(|copy| keeping_in(dataset, copy, version)) {
         match answer {
             Keeping::Kept(names) => storages.extend(names),
-            Keeping::Pending(_) => pending = Some(answer),
-            Keeping::NotKept(_) => obstacle = Some(answer),
+            Keeping::Pending(_) => pending_answer = Some(answer),
+            Keeping::NotKept(_) => negative_answer = Some(answer),
         }
     }
     if !storages.is_empty() {
@@ -41,9 +41,10 @@ pub fn keeping(dataset: &Dataset, version: &Version) -> Keeping {
     }
     // No copy keeps the files yet. The rest decides whether one still may, and otherwise what the user can do.
     let is_at_sources = status.version_at_sources().is_some_and(|other| other.number == version.number);
-    let mut homes = status.homes.iter().filter(|copy| copy.state == CopyState::Ready && !dataset.has_source_in(copy));
+    let mut ready_copies =
+        status.homes.iter().filter(|copy| copy.state == CopyState::Ready && !dataset.has_source_in(copy));
     if !version.tags.is_empty()
-        && let Some(copy) = homes.find(|copy| may_have_files_of(status, copy, version))
+        && let Some(copy) = ready_copies.find(|copy| may_have_files_of(status, copy, version))
     {
         return Keeping::Pending(format!("the copy in {} is being searched for its files", copy.storage));
     }
@@ -54,7 +55,7 @@ pub fn keeping(dataset: &Dataset, version: &Version) -> Keeping {
     let working_rule =
         rules.filter(|state| !state.rule.is_empty() && !state.stalled).map(|state| format!("rule {}", state.rule));
     let mut copiers = status.operation_ref.values().cloned().chain(working_rule);
-    pending.or(obstacle).unwrap_or_else(|| match copiers.next() {
+    pending_answer.or(negative_answer).unwrap_or_else(|| match copiers.next() {
         Some(names) if is_at_sources => {
             Keeping::Pending(format!("{NO_COPY} yet; it is kept if {names} copies it before the source changes"))
         }
@@ -78,11 +79,14 @@ pub fn keeping(dataset: &Dataset, version: &Version) -> Keeping {
 /// Whether a copy should be searched for the files of `version`. That is so if the copy has a later version that may
 /// only have added files, and has not been compared with `version` yet.
 pub(crate) fn may_have_files_of(status: &DatasetStatus, copy: &DatasetCopy, version: &Version) -> bool {
-    let has_grown =
-        |own: &Version| own.number > version.number && own.files >= version.files && own.bytes >= version.bytes;
+    let has_grown = |copied_version: &Version| {
+        copied_version.number > version.number
+            && copied_version.files >= version.files
+            && copied_version.bytes >= version.bytes
+    };
     // The roots that the copy had when earlier searches found files of `version` lacking.
-    let compared = copy.keeping.lacking.get(&version.root).map_or(&[][..], Vec::as_slice);
-    let has_search_left = compared.len() < COMPARISONS && !compared.contains(&copy.root);
+    let searched_roots = copy.keeping.lacking.get(&version.root).map_or(&[][..], Vec::as_slice);
+    let has_search_left = searched_roots.len() < COMPARISONS && !searched_roots.contains(&copy.root);
     let can_copy_keep_files = !copy.keeping.fills_storage && copy.outage.is_none() && copy.claim.conflict.is_none();
     let is_version_searchable = || !version.lacks_manifest && (version.digested || !is_held(status, version));
     status.version_of(&copy.root).is_some_and(has_grown)
@@ -100,7 +104,8 @@ pub(crate) fn keeping_in(dataset: &Dataset, copy: &DatasetCopy, version: &Versio
     if copy.state == CopyState::Removing || !(copy.root == *root || copy.kept.contains(root)) {
         return None;
     }
-    let elsewhere = || format!("run `fluvial migrate {} --to STORAGE` before it changes", argument(dataset, version));
+    let migration_advice =
+        || format!("run `fluvial migrate {} --to STORAGE` before it changes", argument(dataset, version));
     // Each branch yields a reason for `NotKept`, except the two that return another answer.
     Some(Keeping::NotKept(if let Some(path) = copy.keeping.damaged.get(root) {
         format!(
@@ -111,9 +116,15 @@ pub(crate) fn keeping_in(dataset: &Dataset, copy: &DatasetCopy, version: &Versio
     } else if copy.state == CopyState::Damaged {
         format!("the copy in {storage} is damaged: repair it with `fluvial verify --repair`")
     } else if dataset.has_source_in(copy) {
-        format!("the copy in {storage} is the dataset's source, whose writers set nothing aside: {}", elsewhere())
+        format!(
+            "the copy in {storage} is the dataset's source, whose writers set nothing aside: {}",
+            migration_advice()
+        )
     } else if copy.keeping.fills_storage {
-        format!("the copy takes up all of Storage {storage}, which leaves no place for earlier files: {}", elsewhere())
+        format!(
+            "the copy takes up all of Storage {storage}, which leaves no place for earlier files: {}",
+            migration_advice()
+        )
     } else if copy.kept.contains(root) || (copy.state == CopyState::Ready && copy.keeping.pass.is_none()) {
         return Some(Keeping::Kept(vec![storage.clone()]));
     } else if let Some(operation) = &copy.keeping.pass {

@@ -98,8 +98,8 @@ impl Graph {
         let mut runs: Vec<Run> = self.runs.into_values().collect();
         runs.sort_by_key(|run| std::cmp::Reverse(run.job.time));
         for id in runs.iter_mut().flat_map(versions_of) {
-            if let Some(renamed) = self.renamed.get(&id.uid) {
-                (id.uid, id.dataset) = renamed.clone();
+            if let Some(new_identity) = self.renamed.get(&id.uid) {
+                (id.uid, id.dataset) = new_identity.clone();
             }
             if id.namespace == dataset.metadata.namespace {
                 id.namespace.clear();
@@ -107,12 +107,15 @@ impl Graph {
         }
         let inputs: Side = |run| run.job.inputs.iter().collect();
         let outputs: Side = |run| run.outputs.iter().chain(&run.inherited_by).collect();
-        let asked = dataset.status.as_ref().zip(version).and_then(|(status, number)| status.version_numbered(number));
+        let requested_version =
+            dataset.status.as_ref().zip(version).and_then(|(status, number)| status.version_numbered(number));
         Lineage {
             version,
             upstream: reachable(&runs, &dataset.metadata.uid, version, outputs, inputs),
             downstream: reachable(&runs, &dataset.metadata.uid, version, inputs, outputs),
-            truncated: asked.and_then(|version| version.inherits.as_ref()).is_some_and(|inherits| inherits.truncated),
+            truncated: requested_version
+                .and_then(|version| version.inherits.as_ref())
+                .is_some_and(|inherits| inherits.truncated),
         }
     }
 }
@@ -128,23 +131,31 @@ type Side = fn(&Run) -> Vec<&VersionId>;
 /// Finds the jobs that are connected to a version of the dataset `uid`, or to any of its versions if `version` is
 /// `None`.
 ///
-/// The search is breadth-first. It enters a job through its `near` versions and continues from its `far` versions, so
-/// inputs and outputs in that order lead downstream.
-fn reachable(runs: &[Run], uid: &str, version: Option<u64>, near: Side, far: Side) -> Vec<Run> {
-    // For each (dataset uid, version number), the indices of the runs that have it on their `near` side.
-    let mut edges: BTreeMap<(&str, u64), Vec<usize>> = BTreeMap::new();
-    for (at, run) in runs.iter().enumerate() {
-        near(run).into_iter().for_each(|id| edges.entry((&id.uid, id.version)).or_default().push(at));
+/// The search is breadth-first. It enters a job through the versions on its `entry_side` and continues from those on
+/// its `exit_side`, so inputs and outputs in that order lead downstream.
+fn reachable(runs: &[Run], uid: &str, version: Option<u64>, entry_side: Side, exit_side: Side) -> Vec<Run> {
+    // For each (dataset uid, version number), the indices of the runs that have it on their `entry_side`.
+    let mut runs_by_version: BTreeMap<(&str, u64), Vec<usize>> = BTreeMap::new();
+    for (index, run) in runs.iter().enumerate() {
+        entry_side(run)
+            .into_iter()
+            .for_each(|id| runs_by_version.entry((&id.uid, id.version)).or_default().push(index));
     }
-    let start = edges.range((uid, version.unwrap_or(0))..=(uid, version.unwrap_or(u64::MAX)));
-    let mut queue: VecDeque<_> = start.rev().map(|(key, _)| *key).collect();
-    let mut seen = BTreeSet::new();
-    let mut found = Vec::new();
+    let start_entries = runs_by_version.range((uid, version.unwrap_or(0))..=(uid, version.unwrap_or(u64::MAX)));
+    let mut queue: VecDeque<_> = start_entries.rev().map(|(key, _)| *key).collect();
+    let mut seen_indexes = BTreeSet::new();
+    let mut connected_runs = Vec::new();
     while let Some(key) = queue.pop_front() {
-        for run in edges.remove(&key).into_iter().flatten().filter(|at| seen.insert(*at)).map(|at| &runs[at]) {
-            queue.extend(far(run).into_iter().map(|id| (id.uid.as_str(), id.version)));
-            found.push(run.clone());
+        for run in runs_by_version
+            .remove(&key)
+            .into_iter()
+            .flatten()
+            .filter(|index| seen_indexes.insert(*index))
+            .map(|index| &runs[index])
+        {
+            queue.extend(exit_side(run).into_iter().map(|id| (id.uid.as_str(), id.version)));
+            connected_runs.push(run.clone());
         }
     }
-    found
+    connected_runs
 }

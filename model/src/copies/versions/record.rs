@@ -74,11 +74,11 @@ fn find<'a>(status: &'a DatasetStatus, found: &Found<'_>) -> Option<&'a Version>
 
 /// Records the manifest's root as a name of the version with the same content, and adds a new version if there is none.
 /// Returns the version's number.
-pub fn add_alias(status: &mut DatasetStatus, found: &Found<'_>) -> u64 {
-    start_history(status, found.time);
-    let report::Version { root, totals, digested } = found.manifest;
+pub fn add_alias(status: &mut DatasetStatus, observation: &Found<'_>) -> u64 {
+    start_history(status, observation.time);
+    let report::Version { root, totals, digested } = observation.manifest;
     let is_root_known = status.versions.iter().any(|version| version.has_root(root));
-    let number = find(status, found).map(|version| version.number);
+    let number = find(status, observation).map(|version| version.number);
     if let Some(version) = status.versions.iter_mut().find(|version| Some(version.number) == number) {
         if !is_root_known {
             version.aliases.push(root.clone());
@@ -93,17 +93,17 @@ pub fn add_alias(status: &mut DatasetStatus, found: &Found<'_>) -> u64 {
     }
     // The content is new. If an earlier version has the same listing (the root without digests), a file has changed but
     // kept its size and time.
-    if status.version_listed_as(found.listed_as.unwrap_or(root)).is_some() {
+    if status.version_listed_as(observation.listed_as.unwrap_or(root)).is_some() {
         record_rewrite(status);
     }
     let number = status.versions.last().map_or(1, |last| last.number + 1).max(status.next_version);
-    let listing = listing_hash(found.listed_as.unwrap_or(root));
+    let listing = listing_hash(observation.listed_as.unwrap_or(root));
     // A backup may have seen these files before any scan did. Its root then names the new version too.
     let backup = status.unscanned_backup.take_if(|backup| backup.listing == listing);
     let alias = backup.map(|backup| backup.alias).filter(|alias| !digested && status.version_of(alias).is_none());
     status.versions.push(Version {
         number,
-        time: found.time,
+        time: observation.time,
         root: root.clone(),
         aliases: alias.into_iter().collect(),
         listing,
@@ -111,7 +111,7 @@ pub fn add_alias(status: &mut DatasetStatus, found: &Found<'_>) -> u64 {
         files: totals.files,
         directories: totals.directories,
         bytes: totals.bytes,
-        cause: found.cause,
+        cause: observation.cause,
         rewrites: status.rewrites,
         ..Version::default()
     });

@@ -211,11 +211,11 @@ pub fn record(
     request_scan: fn(&mut DatasetStatus) -> u64,
 ) -> Result<(), String> {
     // The last event of a run may arrive twice, so do nothing if the run is already recorded or waiting.
-    let is_same = |other: &Producer| other.reported && other.uid == run.uid && other.creator == run.creator;
+    let is_same_run = |other: &Producer| other.reported && other.uid == run.uid && other.creator == run.creator;
     let versions = status.versions.iter().filter(|version| number.is_none_or(|number| number == version.number));
-    let recorded = versions.flat_map(|version| &version.made_by);
-    let waiting = status.reported_runs.iter().map(|reported| &reported.run);
-    if recorded.chain(waiting).any(is_same) {
+    let recorded_runs = versions.flat_map(|version| &version.made_by);
+    let waiting_runs = status.reported_runs.iter().map(|reported| &reported.run);
+    if recorded_runs.chain(waiting_runs).any(is_same_run) {
         return Ok(());
     }
     match number {

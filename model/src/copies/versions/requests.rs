@@ -73,20 +73,20 @@ pub fn describe(dataset: &Dataset, version: &Version) -> VersionInfo {
             info.warning = Some(format!("the tag cannot keep the bytes of version {number}: {why}"))
         }
     }
-    if let Some(next) = status.and_then(|status| silently_changed_in(status, version)) {
+    if let Some(next_version) = status.and_then(|status| silently_changed_in(status, version)) {
         info.warning.get_or_insert(format!(
             "files have other bytes in version {} than in version {number}, but the same size and time: check the source's disk",
-            next.number
+            next_version.number
         ));
     }
     // List the Storages that have the version, but whose claim (the ownership record) does not show its tags yet.
     if !version.tags.is_empty()
         && let Some(status) = status
     {
-        let keepers =
+        let holding_copies =
             status.homes.iter().filter(|copy| copy.holds_whole(&version.root) && copy.claim.conflict.is_none());
-        let behind = keepers.filter(|copy| claims::is_behind(dataset, status, copy));
-        info.unclaimed_in = behind.map(|copy| copy.storage.clone()).collect();
+        let outdated_copies = holding_copies.filter(|copy| claims::is_behind(dataset, status, copy));
+        info.unclaimed_in = outdated_copies.map(|copy| copy.storage.clone()).collect();
     }
     info
 }
@@ -111,10 +111,12 @@ pub fn tag(status: &mut DatasetStatus, tag: &str, reference: Option<&str>, force
         None => status.current_version().ok_or(Refusal::NotScanned)?.number,
     };
     match tagged(status, tag) {
-        Some(other) if other == number => return Ok(number),
-        Some(other) if !force => return Err(Refusal::TagTaken { tag: tag.to_owned(), number: other }),
+        Some(tagged_number) if tagged_number == number => return Ok(number),
+        Some(tagged_number) if !force => return Err(Refusal::TagTaken { tag: tag.to_owned(), number: tagged_number }),
         // With `force`, the tag is moved from the other version.
-        Some(_) => _ = untag(status, tag)?,
+        Some(_) => {
+            untag(status, tag)?;
+        }
         None if status.resolve(tag).is_ok() || tag.parse::<Root>().is_ok() => {
             return invalid("would be taken for a version's root: choose another name");
         }

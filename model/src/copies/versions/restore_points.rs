@@ -28,13 +28,13 @@ pub(crate) struct Policy {
 /// Makes the accepted version a restore point, and starts the retention time of all other restore points. Without a
 /// rule, existing restore points stay until their time is over.
 pub(crate) fn record(status: &mut DatasetStatus, policy: Option<Policy>, now: Timestamp) {
-    let DatasetStatus { versions, homes, .. } = status;
+    let DatasetStatus { versions, homes: copies, .. } = status;
     for version in versions {
         let is_accepted = policy.is_some_and(|policy| policy.accepted == version.number);
         if is_accepted && version.restore_point.is_none_or(|point| point.superseded_time.is_some()) {
             version.restore_point = Some(RestorePoint { protected_time: now, ..RestorePoint::default() });
         }
-        if version.restore_point.is_some() && !homes.iter().any(|copy| copy.has_files_of(version)) {
+        if version.restore_point.is_some() && !copies.iter().any(|copy| copy.has_files_of(version)) {
             version.restore_point = None;
         }
         let Some(point) = &mut version.restore_point else { continue };
@@ -108,7 +108,7 @@ struct Earlier {
 
 /// Drops restore points until [`COUNT`] are left, such that the gaps between the remaining ones grow with their age.
 pub(crate) fn thin(status: &mut DatasetStatus, now: Timestamp) {
-    let earlier = |version: &Version| {
+    let superseded_point = |version: &Version| {
         let point = version.restore_point?;
         Some(Earlier {
             number: version.number,
@@ -118,20 +118,21 @@ pub(crate) fn thin(status: &mut DatasetStatus, now: Timestamp) {
             precedes_silent_change: silently_changed_in(status, version).is_some(),
         })
     };
-    let mut points: Vec<Earlier> = status.versions.iter().filter_map(earlier).collect();
+    let mut points: Vec<Earlier> = status.versions.iter().filter_map(superseded_point).collect();
     points.sort_by_key(|point| (point.until, point.number));
     // The oldest version need not be first in `points`, because the dataset may have returned to it later.
-    let first = status.restore_points().min_by_key(|version| version.time).map(|version| version.number);
+    let oldest_number = status.restore_points().min_by_key(|version| version.time).map(|version| version.number);
     while points.len() > COUNT {
         // Drop the least valuable point that has a neighbour on both sides. A point just before a silent change of
         // bytes is dropped last. Of equal points the newest is dropped, because damage spreads over time and a user
         // will want the first versions of a burst.
-        let inner = points.windows(3).rev().filter(|neighbours| Some(neighbours[1].number) != first);
-        let inner = inner.map(|neighbours| (neighbours[1], worth(neighbours[0], neighbours[1], neighbours[2], now)));
-        let least = inner.min_by(|(one, one_worth), (other, other_worth)| {
+        let triples = points.windows(3).rev().filter(|neighbours| Some(neighbours[1].number) != oldest_number);
+        let rated_points =
+            triples.map(|neighbours| (neighbours[1], worth(neighbours[0], neighbours[1], neighbours[2], now)));
+        let least_valuable = rated_points.min_by(|(one, one_worth), (other, other_worth)| {
             one.precedes_silent_change.cmp(&other.precedes_silent_change).then(one_worth.total_cmp(other_worth))
         });
-        let Some((Earlier { number, .. }, _)) = least else { return };
+        let Some((Earlier { number, .. }, _)) = least_valuable else { return };
         points.retain(|point| point.number != number);
         status
             .versions

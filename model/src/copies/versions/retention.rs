@@ -16,18 +16,21 @@ const DEFAULT_AGE: SignedDuration = SignedDuration::from_hours(90 * 24);
 /// The versions that may be removed from the history. The last version always stays, because the next number is derived
 /// from it.
 fn removable(status: &DatasetStatus) -> impl Iterator<Item = &Version> {
-    let in_copies = status.homes.iter().filter_map(|copy| status.version_of(&copy.root));
-    let latest = [status.current_version(), status.version_at_sources(), status.versions.last()].into_iter().flatten();
-    let kept = status.kept_versions().chain(status.restore_points());
-    let mut needed: BTreeSet<u64> = kept.chain(in_copies).chain(latest).map(|version| version.number).collect();
+    let copied_versions = status.homes.iter().filter_map(|copy| status.version_of(&copy.root));
+    let latest_versions =
+        [status.current_version(), status.version_at_sources(), status.versions.last()].into_iter().flatten();
+    let kept_versions = status.kept_versions().chain(status.restore_points());
+    let mut needed_numbers: BTreeSet<u64> =
+        kept_versions.chain(copied_versions).chain(latest_versions).map(|version| version.number).collect();
     if status.versions.iter().any(|version| !version.made_by.is_empty()) {
         // A needed version may have files that a job wrote in an earlier version. The job is recorded only in that
         // earlier version, which must therefore stay too.
-        let heirs = status.versions.iter().filter(|version| needed.contains(&version.number));
-        let ancestors: Vec<u64> = heirs.flat_map(|version| unchanged_files::ancestors(status, version)).collect();
-        needed.extend(ancestors);
+        let needed_versions = status.versions.iter().filter(|version| needed_numbers.contains(&version.number));
+        let ancestors: Vec<u64> =
+            needed_versions.flat_map(|version| unchanged_files::ancestors(status, version)).collect();
+        needed_numbers.extend(ancestors);
     }
-    status.versions.iter().filter(move |version| !needed.contains(&version.number))
+    status.versions.iter().filter(move |version| !needed_numbers.contains(&version.number))
 }
 
 /// When a version was last the current one. For a version that was never replaced, this is when it was recorded.
@@ -49,23 +52,23 @@ pub fn due(metadata: &ObjectMeta, status: &DatasetStatus) -> Option<Timestamp> {
 /// Among the older ones, results of jobs and each day's last version are removed last, so that a dataset that changes
 /// every few seconds still has versions from last week.
 pub fn apply(metadata: &ObjectMeta, status: &mut DatasetStatus, now: Timestamp) {
-    let count = keep_versions(metadata).unwrap_or(DEFAULT_COUNT);
-    let (expired, mut others): (Vec<_>, Vec<_>) =
+    let max_versions = keep_versions(metadata).unwrap_or(DEFAULT_COUNT);
+    let (expired_versions, mut unexpired_versions): (Vec<_>, Vec<_>) =
         removable(status).partition(|version| expiry(metadata, version) <= now);
-    let untagged = status.versions.iter().filter(|version| version.tags.is_empty()).count();
-    let excess = (untagged - expired.len()).saturating_sub(count);
+    let untagged_count = status.versions.iter().filter(|version| version.tags.is_empty()).count();
+    let excess = (untagged_count - expired_versions.len()).saturating_sub(max_versions);
     if excess > 0 {
         let day = |version: &Version| version.time.as_second().div_euclid(24 * 60 * 60);
         let last_of_day: BTreeMap<i64, u64> =
             status.versions.iter().map(|version| (day(version), version.number)).collect();
         // Sort into removal order: oldest first, except that among the older versions (`false` sorts first) a job's
         // result or a day's last version moves to the back.
-        others.sort_by_key(|version| last_current(version));
-        let older = others.len().saturating_sub(count / 2);
-        others[..older]
+        unexpired_versions.sort_by_key(|version| last_current(version));
+        let older_count = unexpired_versions.len().saturating_sub(max_versions / 2);
+        unexpired_versions[..older_count]
             .sort_by_key(|version| !version.made_by.is_empty() || last_of_day[&day(version)] == version.number);
     }
-    let removed: BTreeSet<u64> =
-        expired.iter().chain(others.iter().take(excess)).map(|version| version.number).collect();
-    status.versions.retain(|version| !removed.contains(&version.number));
+    let removed_numbers: BTreeSet<u64> =
+        expired_versions.iter().chain(unexpired_versions.iter().take(excess)).map(|version| version.number).collect();
+    status.versions.retain(|version| !removed_numbers.contains(&version.number));
 }

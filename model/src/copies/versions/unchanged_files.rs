@@ -71,13 +71,16 @@ fn start_of<'a>(status: &'a DatasetStatus, made: &Version) -> Option<&'a Version
 
 /// The numbers of the versions that must stay in the history for the lineage of `version`.
 pub(super) fn ancestors(status: &DatasetStatus, version: &Version) -> BTreeSet<u64> {
-    let inherited = match &version.inherits {
-        Some(known) => known.versions.iter().filter_map(|number| status.version_numbered(*number)).collect(),
+    let inherited_versions = match &version.inherits {
+        Some(inheritance) => {
+            inheritance.versions.iter().filter_map(|number| status.version_numbered(*number)).collect()
+        }
         None => candidates(status, version).0,
     };
-    let own = Some(version).filter(|version| !version.made_by.is_empty());
-    let all = inherited.into_iter().chain(own).flat_map(|made| [Some(made), start_of(status, made)]);
-    all.flatten().map(|version| version.number).collect()
+    let own_output = Some(version).filter(|version| !version.made_by.is_empty());
+    let outputs_and_starts =
+        inherited_versions.into_iter().chain(own_output).flat_map(|output| [Some(output), start_of(status, output)]);
+    outputs_and_starts.flatten().map(|version| version.number).collect()
 }
 
 /// Makes the comparisons that are due: which jobs each version inherits, and whether the sources still have all files
@@ -147,18 +150,18 @@ fn keeps_written_file(
     start: Root,
     written: Root,
     later: Root,
-    get: &impl Fn(&BlockHash) -> Option<Bytes>,
+    read_block: &impl Fn(&BlockHash) -> Option<Bytes>,
 ) -> Result<bool, ReadError> {
     // The files that the job wrote are those of `written` that `start` lacks. Both lists of differences are in path
     // order, so one walk over them finds a written file that `later` has not lost.
     let mut written_files = Differences::new(written, start);
     let mut lost_files = Differences::new(written, later);
-    let mut lost = next_lost(&mut lost_files, get)?;
-    while let Some(path) = next_lost(&mut written_files, get)? {
-        while lost.as_ref().is_some_and(|lost| *lost < path) {
-            lost = next_lost(&mut lost_files, get)?;
+    let mut lost_path = next_lost(&mut lost_files, read_block)?;
+    while let Some(path) = next_lost(&mut written_files, read_block)? {
+        while lost_path.as_ref().is_some_and(|lost_path| *lost_path < path) {
+            lost_path = next_lost(&mut lost_files, read_block)?;
         }
-        if lost.as_ref() != Some(&path) {
+        if lost_path.as_ref() != Some(&path) {
             return Ok(true);
         }
     }
@@ -169,14 +172,16 @@ fn keeps_written_file(
 fn has_all_files(
     version: &Version,
     other: &Version,
-    get: &impl Fn(&BlockHash) -> Option<Bytes>,
+    read_block: &impl Fn(&BlockHash) -> Option<Bytes>,
 ) -> Result<bool, ReadError> {
-    let Some((own, others)) = root(version).zip(root(other)).filter(|_| version.rewrites == other.rewrites) else {
+    let Some((version_root, other_root)) =
+        root(version).zip(root(other)).filter(|_| version.rewrites == other.rewrites)
+    else {
         return Ok(false);
     };
-    let mut differences = Differences::new(own, others);
+    let mut differences = Differences::new(version_root, other_root);
     // A reader at the sources recognises a file by its time, so here a new time alone counts as a change.
-    while let Some(difference) = differences.next(get)? {
+    while let Some(difference) = differences.next(read_block)? {
         match difference.ignoring_unknown_digests().map(|difference| difference.change) {
             Some(Change::Removed(Entry::File(_))) => return Ok(false),
             Some(Change::Changed { before: Entry::File(_), what, .. }) if what != [Aspect::Mode] => return Ok(false),

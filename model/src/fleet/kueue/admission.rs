@@ -51,24 +51,24 @@ impl Finding {
     /// The state of a dataset according to the status of its DataLoad `name`.
     pub fn of_load(name: &str, status: &OperationStatus) -> Self {
         let OperationStatus { reason, message, progress, .. } = status;
-        let failed =
+        let failure =
             |hint: &str, retries| Self::Failed(format!("DataLoad {name} failed: {reason}: {message}{hint}"), retries);
-        let skip = format!("; to run without a load, name the claim in the pod annotation {SKIP_LOAD}");
+        let skip_hint = format!("; to run without a load, name the claim in the pod annotation {SKIP_LOAD}");
         match status.phase {
             OperationPhase::Complete => Self::Done(format!("loaded by DataLoad {name}")),
             OperationPhase::Cancelled => Self::Failed(format!("DataLoad {name} was cancelled"), MAX_RETRIES),
             OperationPhase::Failed => match reason {
-                Reason::NoSpace => failed(&skip, MAX_RETRIES_FOR_SPACE),
-                Reason::Unsupported => failed(&skip, 0),
+                Reason::NoSpace => failure(&skip_hint, MAX_RETRIES_FOR_SPACE),
+                Reason::Unsupported => failure(&skip_hint, 0),
                 Reason::TargetNotFound => {
                     // Replace the advice at the end of the message. It is meant for the author of a DataLoad, whereas
                     // here the path comes from a pod's `subPath`.
-                    let missing =
-                        message.split_once(": correct the path").map_or(message.as_str(), |(missing, _)| missing);
-                    Self::Failed(format!("{reason}: {missing}: correct the subPath"), 0)
+                    let problem =
+                        message.split_once(": correct the path").map_or(message.as_str(), |(problem, _)| problem);
+                    Self::Failed(format!("{reason}: {problem}: correct the subPath"), 0)
                 }
-                Reason::Invalid | Reason::NoSuchVersion | Reason::VersionGone => failed("", 0),
-                _ => failed("", MAX_RETRIES),
+                Reason::Invalid | Reason::NoSuchVersion | Reason::VersionGone => failure("", 0),
+                _ => failure("", MAX_RETRIES),
             },
             phase => {
                 let mut text = format!("DataLoad {name} is {}", phase.as_str());

@@ -224,13 +224,15 @@ pub fn rank(inputs: &Inputs<'_>) -> Result<Option<Vec<Worker>>, String> {
 /// The workers to nominate next. Workers in `nominated` that still fit are kept, because dropping one costs the
 /// Workload its place in that worker's queue. The best other worker is added if none of them fits, or if `widen` is
 /// set.
-pub fn nominate<'a>(ranked: &'a [Worker], nominated: &[String], widen: bool) -> Vec<&'a Worker> {
-    let known = nominated.iter().filter_map(|name| ranked.iter().find(|worker| worker.name == *name));
-    let mut next: Vec<&Worker> = known.filter(|worker| worker.total.fits || worker.is_suspect).collect();
-    if next.len() < MAX_NOMINATED && (widen || next.iter().all(|worker| !worker.total.fits)) {
-        next.extend(ranked.iter().find(|worker| worker.total.fits && !nominated.contains(&worker.name)));
+pub fn nominate<'a>(ranked_workers: &'a [Worker], nominated: &[String], widen: bool) -> Vec<&'a Worker> {
+    let nominated_workers =
+        nominated.iter().filter_map(|name| ranked_workers.iter().find(|worker| worker.name == *name));
+    let mut nominees: Vec<&Worker> =
+        nominated_workers.filter(|worker| worker.total.fits || worker.is_suspect).collect();
+    if nominees.len() < MAX_NOMINATED && (widen || nominees.iter().all(|worker| !worker.total.fits)) {
+        nominees.extend(ranked_workers.iter().find(|worker| worker.total.fits && !nominated.contains(&worker.name)));
     }
-    next
+    nominees
 }
 
 /// The workers to nominate for a Workload without datasets: all of them or, if there are too many, a sample that

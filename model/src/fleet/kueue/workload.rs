@@ -58,23 +58,21 @@ impl Workload {
         let condition = |kind: &str| {
             items(&status["conditions"]).find(|condition| condition["type"] == kind && condition["status"] == "True")
         };
-        let reserved = condition("QuotaReserved")?;
+        let quota_condition = condition("QuotaReserved")?;
         let is_over = ["Admitted", "Evicted", "Finished"].into_iter().any(|kind| condition(kind).is_some());
-        if is_over
-            || spec["active"] == false
-            || items(&status["admissionChecks"]).all(|check| check["state"] != "Pending")
-        {
+        let has_pending_check = items(&status["admissionChecks"]).any(|check| check["state"] == "Pending");
+        if is_over || spec["active"] == false || !has_pending_check {
             return None;
         }
-        let check = |check: &Value| Check {
+        let parse_check = |check: &Value| Check {
             name: text(&check["name"]),
             state: text(&check["state"]),
             message: text(&check["message"]),
             retries: check["retryCount"].as_u64().unwrap_or(0),
         };
         let mut workload = Self {
-            reserved_at: text(&reserved["lastTransitionTime"]),
-            checks: items(&status["admissionChecks"]).map(check).collect(),
+            reserved_at: text(&quota_condition["lastTransitionTime"]),
+            checks: items(&status["admissionChecks"]).map(parse_check).collect(),
             nominated: items(&status["nominatedClusterNames"]).map(text).collect(),
             is_assigned: status["clusterName"].is_string(),
             ..Self::default()

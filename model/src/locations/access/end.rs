@@ -115,7 +115,7 @@ impl End {
     /// Who signs the requests, in words that can follow "with". They contain no secret.
     pub fn identity(&self) -> String {
         let variables = self.identity_variables();
-        let base = if let Some(profile) = self.options.get("profile") {
+        let signer = if let Some(profile) = self.options.get("profile") {
             format!("profile {profile}")
         } else if let Some(name) = IDENTITY_VARIABLES.into_iter().find(|name| variables.contains_key(*name)) {
             if name.ends_with("_PROFILE") {
@@ -133,8 +133,8 @@ impl End {
             "the agent's identity".to_owned()
         };
         match self.options.get("role_arn").or_else(|| self.options.get("impersonate_service_account")) {
-            Some(role) => format!("{base}, acting as {role}"),
-            None => base,
+            Some(role) => format!("{signer}, acting as {role}"),
+            None => signer,
         }
     }
 

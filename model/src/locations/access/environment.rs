@@ -22,16 +22,16 @@ const KEYS: [(&str, &str); 3] = [
 const PATH_ENDINGS: [&str; 6] =
     ["_FILE", "_CONFIG_DIR", "_CERTIFICATE_PATH", "_CA_BUNDLE", "_APPLICATION_CREDENTIALS", "CLOUDSDK_CONFIG"];
 
-/// Adds the server, region and credentials that an end's options leave open, from the command's environment variables
-/// `all`. Keys and files are taken from them only if `is_own_fleet`.
-pub(super) fn complete(end: &mut End, all: &Variables, is_own_fleet: bool) -> Result<(), String> {
+/// Adds the server, region and credentials that an end's options leave open, from the command's environment
+/// (`all_variables`). Keys and files are taken from them only if `is_own_fleet`.
+pub(super) fn complete(end: &mut End, all_variables: &Variables, is_own_fleet: bool) -> Result<(), String> {
     if is_own_fleet && let Some(path) = end.options.get_mut("ca_file") {
-        *path = absolute(path, all);
+        *path = absolute(path, all_variables);
     }
 
     // The rest applies only to object stores, and uses only the general variables and those of the store's cloud.
     let Some(api) = end.api().filter(|_| lending::takes_identity(&end.uri)) else { return Ok(()) };
-    let mut variables = all.clone();
+    let mut variables = all_variables.clone();
     variables.retain(|name, value| {
         !value.is_empty() && (command_environment::belongs_to(api, name) || GENERAL.contains(&name.as_str()))
     });
@@ -39,8 +39,8 @@ pub(super) fn complete(end: &mut End, all: &Variables, is_own_fleet: bool) -> Re
 
     // If the user asks for the agent's identity and sets no variable of this cloud, the agent's own environment applies
     // instead of the command's.
-    let means_agent = end.has(lending::OPTION) && !variables.keys().any(|name| is_cloud_variable(name));
-    let uses_variables = is_own_fleet && !means_agent;
+    let uses_agent_environment = end.has(lending::OPTION) && !variables.keys().any(|name| is_cloud_variable(name));
+    let uses_variables = is_own_fleet && !uses_agent_environment;
 
     // If no option chooses credentials, use AWS's keys from the variables, or else the agent's identity.
     if !(end.has_keys() || end.is_anonymous() || end.has(lending::OPTION)) {
@@ -68,7 +68,7 @@ pub(super) fn complete(end: &mut End, all: &Variables, is_own_fleet: bool) -> Re
     if uses_variables {
         for (name, value) in &mut variables {
             if PATH_ENDINGS.iter().any(|ending| name.ends_with(ending)) {
-                *value = absolute(value, all);
+                *value = absolute(value, all_variables);
             }
         }
         let json = serde_json::json!(variables).to_string();
