@@ -49,14 +49,18 @@ pub fn step(inputs: &Inputs<'_>) -> Plan {
     follow::observe(&mut state);
 
     // Handle the present pass, or a cancellation. `Next::Continue` means that a new pass may begin.
-    let mut next = match inputs.assigned {
+    let mut next = if state.status.operation.phase.is_final() {
         // An agent may still hold the work; unassigning makes it drop its state.
-        _ if state.status.operation.phase.is_final() => Next::Idle,
-        Some((cluster, work)) => advance(&mut state, cluster, work),
-        None if state.status.passes.result.is_some() => modes::cutover::await_scan(&mut state),
-        None if state.is_stopping() && state.status.passes.ended > 0 => state.cancel("stopped between two passes"),
-        None if state.is_stopping() => state.cancel("cancelled before it began"),
-        None => Next::Continue,
+        Next::Idle
+    } else if let Some((cluster, work)) = inputs.assigned {
+        advance(&mut state, cluster, work)
+    } else if state.status.passes.result.is_some() {
+        modes::cutover::await_scan(&mut state)
+    } else if state.is_stopping() {
+        let has_ended_pass = state.status.passes.ended > 0;
+        state.cancel(if has_ended_pass { "stopped between two passes" } else { "cancelled before it began" })
+    } else {
+        Next::Continue
     };
 
     // Begin the next pass, and attach the checks that its agent must make before it writes.
@@ -94,61 +98,70 @@ fn begin(state: &mut State<'_>) -> Next {
     if operation.follows() {
         routes::private_stores::forget_if_old(state);
     }
-    if let Some(earlier) = earlier {
-        return state.wait(format!("waits for {earlier}, which migrates the same dataset"));
+    if let Some(earlier_migration) = earlier {
+        return state.wait(format!("waits for {earlier_migration}, which migrates the same dataset"));
     }
     let Some(dataset) = state.dataset() else {
         return state.fail(Reason::DatasetNotFound, "the dataset does not exist");
     };
-    if let Some(missing) = operation.target().filter(|name| !state.inputs.storages.contains_key(*name)) {
-        return state.fail(Reason::StorageNotFound, &format!("there is no Storage {missing}"));
+    if let Some(missing_storage) = operation.target().filter(|name| !state.inputs.storages.contains_key(*name)) {
+        return state.fail(Reason::StorageNotFound, &format!("there is no Storage {missing_storage}"));
     }
-    let dataset_status = &state.known;
-    let reads_sources = operation.spec.version.is_empty() && dataset_status.rollback.is_none();
-    let needs_sources = state.action.sync().follow.is_some() || operation.spec.mode == MigrateMode::Cutover;
-    // The first arm that applies decides. The first four actions make their own checks. The others must pass the
-    // refusals and waits that follow before they begin to copy.
+    // The first four actions make their own checks before they begin.
     match state.action {
         MigrateAction::VerifyOldSource(_) => modes::old_sources::begin(state, &dataset),
         MigrateAction::Verify(options) => modes::check::verify(state, &dataset, options.repair),
         MigrateAction::UndoCutover(_) => modes::cutover::undo(state, &dataset),
         MigrateAction::ReplaceLostSource(_) => modes::source_lost::begin(state, &dataset),
-        _ if let Some(storage) = state.storage().filter(|storage| storage.spec.draining) => {
-            let message = format!("Storage {} is being drained, and takes no copies", storage.metadata.name);
-            follow::end_pass(state, OperationPhase::Failed, Reason::Draining, &message)
+        MigrateAction::Copy | MigrateAction::Move | MigrateAction::Sync(_) => {
+            refuse_or_wait(state, &dataset).unwrap_or_else(|| begin_copy(state, &dataset))
         }
-        _ if operation.spec.to.dataset.is_some()
-            && let Some(why) = state.inputs.scope().write_refusal(&dataset) =>
-        {
-            state.fail(Reason::NotWritable, &why)
+        MigrateAction::Cutover(_) => {
+            refuse_or_wait(state, &dataset).unwrap_or_else(|| modes::cutover::begin(state, &dataset))
         }
-        _ if let Err(why) = external::place(operation, &dataset) => state.fail(Reason::NotWritable, &why),
-        _ if needs_sources && let Some(rollback) = &dataset_status.rollback => {
-            state.wait(format!("waiting until the dataset's rollback to version {} is released", rollback.version))
-        }
-        // The first scan is waiting for this sync to read the objects' metadata, so the pass creates the first version.
-        MigrateAction::Sync(_)
-            if reads_sources
-                && !operation.spec.common.dry_run
-                && rescan::reading_metadata_since(&dataset).is_some() =>
-        {
-            begin_copy(state, &dataset)
-        }
-        MigrateAction::Copy | MigrateAction::Sync(_)
-            if reads_sources && modes::volume::lists_for_itself(state, &dataset) =>
-        {
-            begin_copy(state, &dataset)
-        }
-        // The dataset has no version yet, or its spec has changed since the last scan.
-        _ if (reads_sources && dataset_status.observed_generation != dataset.metadata.generation)
-            || dataset_status.root.is_none() =>
-        {
-            state.awaits_listing = reads_sources;
-            location_sync::await_listing(state)
-        }
-        MigrateAction::Copy | MigrateAction::Move | MigrateAction::Sync(_) => begin_copy(state, &dataset),
-        MigrateAction::Cutover(_) => modes::cutover::begin(state, &dataset),
     }
+}
+
+/// Refuses a copy, move, sync or cutover whose target cannot be written, or makes it wait until the dataset can be
+/// read. Returns `None` if the pass may begin.
+fn refuse_or_wait(state: &mut State<'_>, dataset: &Dataset) -> Option<Next> {
+    let operation = state.inputs.operation;
+    if let Some(storage) = state.storage().filter(|storage| storage.spec.draining) {
+        let message = format!("Storage {} is being drained, and takes no copies", storage.metadata.name);
+        return Some(follow::end_pass(state, OperationPhase::Failed, Reason::Draining, &message));
+    }
+    if operation.spec.to.dataset.is_some()
+        && let Some(why) = state.inputs.scope().write_refusal(dataset)
+    {
+        return Some(state.fail(Reason::NotWritable, &why));
+    }
+    if let Err(why) = external::place(operation, dataset) {
+        return Some(state.fail(Reason::NotWritable, &why));
+    }
+    let needs_sources = state.action.sync().follow.is_some() || operation.spec.mode == MigrateMode::Cutover;
+    if needs_sources && let Some(rollback) = &state.known.rollback {
+        let message = format!("waiting until the dataset's rollback to version {} is released", rollback.version);
+        return Some(state.wait(message));
+    }
+
+    // Two kinds of pass list the sources themselves, and so do not wait for a scan.
+    let reads_sources = operation.spec.version.is_empty() && state.known.rollback.is_none();
+    let is_real_sync = matches!(state.action, MigrateAction::Sync(_)) && !operation.spec.common.dry_run;
+    if is_real_sync && reads_sources && rescan::reading_metadata_since(dataset).is_some() {
+        // The first scan is waiting for this sync to read the objects' metadata, so the pass creates the first version.
+        return None;
+    }
+    let is_copy_or_sync = matches!(state.action, MigrateAction::Copy | MigrateAction::Sync(_));
+    if is_copy_or_sync && reads_sources && modes::volume::lists_for_itself(state, dataset) {
+        return None;
+    }
+
+    let is_spec_unscanned = state.known.observed_generation != dataset.metadata.generation;
+    if (reads_sources && is_spec_unscanned) || state.known.root.is_none() {
+        state.awaits_listing = reads_sources;
+        return Some(location_sync::await_listing(state));
+    }
+    None
 }
 
 /// Begins a pass that copies the chosen version or, if none is chosen, the sources' current contents.
@@ -223,28 +236,32 @@ fn advance(state: &mut State<'_>, cluster: &str, work: &MigrateWork) -> Next {
         Task::Create | Task::Continue => modes::new_copy::ended(state, cluster, &work, &report),
         Task::Mirror { .. } if work.target.uri.is_claim() => modes::volume::ended(state, cluster, &work, &report),
         Task::Mirror { .. } if modes::lost_files::has_any(&report) => modes::lost_files::ended(state, &work, &report),
-        Task::Mirror { .. } => match modes::mirror::ended(state, &work, &report) {
-            Ok(_) if work.without_lost().is_some() => modes::lost_files::continue_with_rest(state, &work),
-            Ok(_) if state.action.replaces_lost_source() => Next::Continue,
-            Ok(_) if matches!(state.action, MigrateAction::Cutover(_)) => modes::cutover::passed(state, &work, &report),
-            Ok(message) => {
-                protection::note_unkept_version(state, &work);
-                if state.inputs.operation.spec.copy.keep_owners
-                    && let Some(remark) = modes::volume::source_use(state, &work, &report)
-                {
-                    // With `keepOwners` the copy is a volume on its way to another PersistentVolumeClaim, so the user
-                    // must know whether pods were still using the source.
-                    state.note(remark);
-                }
-                let reason =
-                    if modes::mirror::is_stale(state, &work) { Reason::SyncedFromCopy } else { Reason::Synced };
-                follow::end_pass(state, OperationPhase::Complete, reason, &message)
+        Task::Mirror { .. } => end_mirror_pass(state, &work, &report),
+    }
+}
+
+/// Records an ordinary pass to a mirror. A cutover then goes on to its next step, and a sync ends its pass.
+fn end_mirror_pass(state: &mut State<'_>, work: &MigrateWork, report: &MigrateReport) -> Next {
+    match modes::mirror::ended(state, work, report) {
+        Ok(_) if work.without_lost().is_some() => modes::lost_files::continue_with_rest(state, work),
+        Ok(_) if state.action.replaces_lost_source() => Next::Continue,
+        Ok(_) if matches!(state.action, MigrateAction::Cutover(_)) => modes::cutover::passed(state, work, report),
+        Ok(message) => {
+            protection::note_unkept_version(state, work);
+            if state.inputs.operation.spec.copy.keep_owners
+                && let Some(remark) = modes::volume::source_use(state, work, report)
+            {
+                // With `keepOwners` the copy is a volume on its way to another PersistentVolumeClaim, so the user
+                // must know whether pods were still using the source.
+                state.note(remark);
             }
-            Err((reason, message)) => {
-                routes::outage::doubt_source(state, &reason);
-                follow::end_pass(state, OperationPhase::Failed, reason, &message)
-            }
-        },
+            let reason = if modes::mirror::is_stale(state, work) { Reason::SyncedFromCopy } else { Reason::Synced };
+            follow::end_pass(state, OperationPhase::Complete, reason, &message)
+        }
+        Err((reason, message)) => {
+            routes::outage::doubt_source(state, &reason);
+            follow::end_pass(state, OperationPhase::Failed, reason, &message)
+        }
     }
 }
 

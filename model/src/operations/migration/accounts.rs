@@ -24,12 +24,12 @@ pub(super) fn record(state: &mut State<'_>, work: &MigrateWork, report: &Migrate
     status.operation.report = result.and_then(|result| result.files.clone().non_empty());
     status.source_report = None;
     // A pass that was stopped before it began to write has no version, and its report is only a plan.
-    let mut account = result.filter(|_| report.version.is_some()).map(PassResult::account);
+    let mut account = if report.version.is_some() { result.map(PassResult::account) } else { None };
     let is_from_copy = work.root.is_some();
-    if let Some((account, scan)) = account.as_mut().zip(state.left_out_by_scan(is_from_copy)) {
+    if let Some((account, scan_report)) = account.as_mut().zip(state.left_out_by_scan(is_from_copy)) {
         // Add the entries that the scan has left out of the copy which was read. A pass that reads a bucket may have
         // reported the same keys itself, so add only the difference.
-        account.leave_out(scan.left_out.saturating_sub(account.left_out));
+        account.leave_out(scan_report.left_out.saturating_sub(account.left_out));
     }
     if let Some((account, result)) = account.as_mut().zip(result) {
         account.lost_attributes += inherited_losses(state, work, result).values().sum::<u64>();
@@ -76,12 +76,12 @@ pub(super) fn keep_with_copy(state: &mut State<'_>, work: &MigrateWork, report: 
         }
         return;
     };
-    let scan = state.left_out_by_scan(work.root.is_some());
+    let scan_report = state.left_out_by_scan(work.root.is_some());
     let account = CopyAccount {
         counts,
         time: state.inputs.now,
         rows_root: result.files.rows_root.clone(),
-        source_rows_root: scan.map(|scan| scan.rows_root).unwrap_or_default(),
+        source_rows_root: scan_report.map(|scan_report| scan_report.rows_root).unwrap_or_default(),
         inherited_losses: inherited_losses(state, work, result),
         is_outdated: false,
     };
@@ -93,17 +93,17 @@ pub(super) fn keep_with_copy(state: &mut State<'_>, work: &MigrateWork, report: 
 /// If a pass has read from another copy, returns how many attributes that copy had already lost. The counts are keyed
 /// by the root hash of the report that lists the losses.
 fn inherited_losses(state: &State<'_>, work: &MigrateWork, result: &PassResult) -> BTreeMap<String, u64> {
-    let is_read = |copy: &&DatasetCopy| {
+    let was_read = |copy: &&DatasetCopy| {
         work.root.is_some()
             && copy.uri != work.target.uri.to_string()
-            && matches!(&work.sources[..], [only] if only.place(&copy.cluster) == copy.place())
+            && matches!(&work.sources[..], [only_source] if only_source.place(&copy.cluster) == copy.place())
     };
-    let Some(origin) = state.known.homes.iter().find(is_read).and_then(|copy| copy.account.as_ref()) else {
+    let Some(source_account) = state.known.homes.iter().find(was_read).and_then(|copy| copy.account.as_ref()) else {
         return BTreeMap::new();
     };
-    let mut losses = origin.inherited_losses.clone();
-    let own = origin.counts.lost_attributes.saturating_sub(losses.values().sum());
-    losses.insert(origin.rows_root.clone(), own);
+    let mut losses = source_account.inherited_losses.clone();
+    let source_own_losses = source_account.counts.lost_attributes.saturating_sub(losses.values().sum());
+    losses.insert(source_account.rows_root.clone(), source_own_losses);
     losses.retain(|root, count| *count > 0 && *root != result.files.rows_root);
     losses
 }

@@ -103,14 +103,14 @@ pub(super) fn stays_behind(spec: &DataMigrateSpec, estimate: &PassResult) -> Vec
 fn settings_left(uri: &str, settings: &BucketSettings) -> Vec<String> {
     let BucketSettings { versioning, old_versions, old_version_bytes, more_versions, object_lock, lifecycle_rules } =
         *settings;
-    let counted = |count: u64, what: &str| format!("{count} {what}{}", if count == 1 { "" } else { "s" });
+    let count_with_noun = |count: u64, noun: &str| format!("{count} {noun}{}", if count == 1 { "" } else { "s" });
     let mut phrases = Vec::new();
     match old_versions {
         Some(count @ 1..) => {
             let bound = if more_versions { "at least " } else { "" };
             phrases.push(format!(
                 "{bound}{} ({}) in {uri}",
-                counted(count, "old version"),
+                count_with_noun(count, "old version"),
                 human_bytes(old_version_bytes)
             ));
         }
@@ -124,16 +124,16 @@ fn settings_left(uri: &str, settings: &BucketSettings) -> Vec<String> {
         ));
     }
     if let Some(count @ 1..) = lifecycle_rules {
-        phrases.push(format!("{} of {uri}", counted(count, "lifecycle rule")));
+        phrases.push(format!("{} of {uri}", count_with_noun(count, "lifecycle rule")));
     }
-    let unknown = [
+    let unknown_settings = [
         (versioning.is_none() && old_versions.is_none()).then_some("old versions"),
         object_lock.is_none().then_some("object locks"),
         lifecycle_rules.is_none().then_some("lifecycle rules"),
     ];
-    let unknown = unknown.into_iter().flatten().collect::<Vec<_>>().join(" or ");
-    if !unknown.is_empty() {
-        phrases.push(format!("any {unknown} of {uri}, which the store did not show"));
+    let unknown_names = unknown_settings.into_iter().flatten().collect::<Vec<_>>().join(" or ");
+    if !unknown_names.is_empty() {
+        phrases.push(format!("any {unknown_names} of {uri}, which the store did not show"));
     }
     phrases
 }

@@ -128,15 +128,15 @@ impl<'a> State<'a> {
         let mut status = inputs.operation.status.clone().unwrap_or_default();
         status.operation.observed_generation = inputs.operation.metadata.generation;
         // Ignore a dataset that has the same name as the assigned work's dataset, but was created later.
-        let is_ours =
+        let is_assigned_dataset =
             |dataset: &&Dataset| inputs.assigned.is_none_or(|(_, work)| work.dataset.uid == dataset.metadata.uid);
-        let dataset = inputs.dataset.filter(is_ours);
-        let known = dataset.and_then(|dataset| dataset.status.clone()).unwrap_or_default();
+        let dataset = inputs.dataset.filter(is_assigned_dataset);
+        let dataset_status = dataset.and_then(|dataset| dataset.status.clone()).unwrap_or_default();
         Self {
             inputs: Inputs { dataset, ..*inputs },
             action: inputs.operation.spec.action(),
             status,
-            known,
+            known: dataset_status,
             chosen: None,
             charge: None,
             awaits_listing: false,
@@ -191,13 +191,12 @@ impl<'a> State<'a> {
         let has_plain_sources = |dataset: &Dataset| {
             route::mount_endpoints(dataset).iter().all(|source| source.uri.is_object_store() || source.uri.is_folder())
         };
-        if self.known.root.is_none()
-            && reads_sources
-            && spec.mode == MigrateMode::Sync
-            // A sync to several targets waits for a version, so that all of them get the same one.
-            && !self.inputs.operation.fans_out()
-            && spec.to.external_storage.is_none()
-            && !spec.common.dry_run
+        // A sync to several targets waits for a version, so that all of them get the same one.
+        let is_sync_to_one_storage =
+            spec.mode == MigrateMode::Sync && !self.inputs.operation.fans_out() && spec.to.external_storage.is_none();
+        let makes_first_version = self.known.root.is_none() && reads_sources && !spec.common.dry_run;
+        if makes_first_version
+            && is_sync_to_one_storage
             && hold::is_active(self.inputs.operation)
             && self.inputs.dataset.is_some_and(has_plain_sources)
         {
@@ -278,16 +277,16 @@ impl<'a> State<'a> {
             return self.known.root != work.root
                 && self.known.root.as_ref() != report.version.as_ref().map(|version| &version.root);
         };
-        let listed = report.result.as_ref().and_then(|result| result.listed_as.as_ref());
-        let is_same = self.known.root.as_ref() == report.version.as_ref().map(|version| &version.root)
-            || self.known.scanned_root.as_ref() == listed;
+        let listed_root = report.result.as_ref().and_then(|result| result.listed_as.as_ref());
+        let has_same_contents = self.known.root.as_ref() == report.version.as_ref().map(|version| &version.root)
+            || self.known.scanned_root.as_ref() == listed_root;
         // The last scan takes precedence over the pass if it ran later, or if the pass listed only some paths.
         let was_listed_since =
             work.pass.as_ref().is_some_and(|pass| self.known.scanned_time > Some(pass.assigned) || !knows_all(pass));
 
         // The version is superseded if the dataset has other sources now, or a better listing has found other contents.
         route::refreshed_sources(&work.sources, dataset, self.inputs.storages).is_none()
-            || (was_listed_since && !is_same)
+            || (was_listed_since && !has_same_contents)
     }
 
     /// Returns the manifest under which a complete pass's copy is recorded. It may differ from the reported `manifest`,
@@ -300,8 +299,8 @@ impl<'a> State<'a> {
             source_root: work.root.as_deref().filter(|_| work.without_lost().is_none()),
             has_rewrites: result.is_some_and(|result| result.has_rewrites),
         };
-        let found = Found { manifest, listed_as, cause: Cause::Sync, time: self.inputs.now };
-        shared_root::share_root(&mut self.known, &found, pass)
+        let copied_version = Found { manifest, listed_as, cause: Cause::Sync, time: self.inputs.now };
+        shared_root::share_root(&mut self.known, &copied_version, pass)
     }
 
     /// Builds the entry for the version history from a pass's manifest. If the manifest is new and the pass found
@@ -325,9 +324,9 @@ impl<'a> State<'a> {
 
     /// Makes a copied version the dataset's current version. A pass that has listed the sources also counts as a scan.
     pub(super) fn make_current(&mut self, work: &MigrateWork, report: &MigrateReport, version: &Version) {
-        let is_first = self.known.root.is_none();
-        let found = self.found(report, version);
-        records::make_current(&mut self.known, &found);
+        let is_first_version = self.known.root.is_none();
+        let copied_version = self.found(report, version);
+        records::make_current(&mut self.known, &copied_version);
         derive_size_texts(&mut self.known);
         if let (None, Some(pass), Some(result)) = (&work.root, &work.pass, &report.result)
             && knows_all(pass)
@@ -338,7 +337,7 @@ impl<'a> State<'a> {
             self.known.scanned_root.clone_from(&result.listed_as);
             self.known.scanned_time = self.known.scanned_time.max(Some(pass.assigned));
             self.known.report = result.files.unsupported();
-            if is_first && let Some(dataset) = self.inputs.dataset {
+            if is_first_version && let Some(dataset) = self.inputs.dataset {
                 first_sync::end_scan(dataset, &mut self.known, &self.inputs.operation.metadata.name, self.inputs.now);
             }
         }
@@ -364,11 +363,11 @@ impl<'a> State<'a> {
     /// The remark is empty if the status has entry counts (`account`), because the final message then names those files
     /// anyway.
     pub(super) fn remarks(&mut self, is_from_copy: bool) -> String {
-        let left_out = self.left_out_by_scan(is_from_copy);
+        let scan_report = self.left_out_by_scan(is_from_copy);
         if let Some(version) = self.status.version.and_then(|number| self.known.version_numbered(number)) {
             let is_rollback = self.inputs.operation.spec.version.is_empty() && self.known.rollback.is_some();
-            let why = if is_rollback { ", to which the dataset is rolled back" } else { "" };
-            self.note(format!("this is {}{why}", kept::label(version)));
+            let rollback_clause = if is_rollback { ", to which the dataset is rolled back" } else { "" };
+            self.note(format!("this is {}{rollback_clause}", kept::label(version)));
         } else if is_from_copy
             && let Some(remark) = self.status.operation.scan.as_ref().and_then(|scan| scan.remark.clone())
         {
@@ -378,8 +377,8 @@ impl<'a> State<'a> {
         // The scan's report becomes the operation's, or is shown beside it if the pass has a different one.
         let report = &mut self.status.operation.report;
         if report.is_none() {
-            *report = left_out;
-        } else if let Some(scan) = left_out.filter(|scan| report.as_ref() != Some(scan)) {
+            *report = scan_report;
+        } else if let Some(scan) = scan_report.filter(|scan| report.as_ref() != Some(scan)) {
             self.status.source_report = Some(Box::new(scan));
         }
         let report = self.status.operation.report.as_ref().filter(|_| self.status.account.is_none());
@@ -397,10 +396,8 @@ impl<'a> State<'a> {
 
         // A copy that is being synced, or that serves as a source, may change without being damaged.
         let may_change = source.mirror && (source.keeping.pass.is_some() || dataset.has_source_in(source));
-        if *reason != Reason::SourceChanged
-            || may_change
-            || !work.root.as_ref().is_some_and(|root| source.is_ready_with(root))
-        {
+        let should_have_version = work.root.as_ref().is_some_and(|root| source.is_ready_with(root));
+        if *reason != Reason::SourceChanged || may_change || !should_have_version {
             return String::new();
         }
         copy_state::distrusted(source);

@@ -75,31 +75,35 @@ pub(super) fn source(operation: &DataMigrate) -> Option<Source> {
 /// # Errors
 /// The reason why the target is not writable.
 pub(super) fn place(operation: &DataMigrate, dataset: &Dataset) -> Result<Option<Storage>, String> {
-    if let Some(outside) = &operation.spec.to.external_storage {
-        let mut target = storage(operation, outside);
-        if outside.is_claim() && outside.cluster.is_empty() {
+    if let Some(external_storage) = &operation.spec.to.external_storage {
+        let mut target = storage(operation, external_storage);
+        if external_storage.is_claim() && external_storage.cluster.is_empty() {
             registration::cluster_of(dataset).unwrap_or_default().clone_into(&mut target.spec.cluster);
         }
         return Ok(Some(target));
     }
 
     // The target is a path in the dataset. Refuse the datasets and paths that cannot be written.
-    let Some(into) = &operation.spec.to.dataset else { return Ok(None) };
+    let Some(dataset_target) = &operation.spec.to.dataset else { return Ok(None) };
     if let Some(engine) = dataset.status.iter().flat_map(|status| &status.engines).find(|engine| engine.source) {
         return Err(format!(
             "a migration cannot write into {}: copy with a DataProcess or through a mount",
             engine.name
         ));
     }
-    let path = into.path.trim_matches('/');
-    let mut excluded = dataset.cutover().into_iter().flat_map(Cutover::excluded_paths);
-    if let Some(excluded) = excluded.find(|excluded| below(path, excluded).is_some()) {
-        return Err(format!("/{excluded} is in the dataset's copy, but not part of the dataset; choose another path"));
+    let path = dataset_target.path.trim_matches('/');
+    let mut excluded_paths = dataset.cutover().into_iter().flat_map(Cutover::excluded_paths);
+    if let Some(excluded_path) = excluded_paths.find(|excluded_path| below(path, excluded_path).is_some()) {
+        return Err(format!(
+            "/{excluded_path} is in the dataset's copy, but not part of the dataset; choose another path"
+        ));
     }
     // The deepest mount that contains the path owns it.
     let mounts = dataset.readable_sources().into_iter();
-    let above = mounts.filter_map(|(mount, uri)| Some((below(path, mount.tree_path())?.to_owned(), mount, uri)));
-    let Some((rest, mount, uri)) = above.max_by_key(|(_, mount, _)| mount.tree_path().len()) else {
+    let containing_mounts =
+        mounts.filter_map(|(mount, uri)| Some((below(path, mount.tree_path())?.to_owned(), mount, uri)));
+    let Some((path_in_mount, mount, uri)) = containing_mounts.max_by_key(|(_, mount, _)| mount.tree_path().len())
+    else {
         return Err(format!("no mount of the dataset contains the path /{path}"));
     };
     if mount.read_only || uri.is_read_only() {
@@ -110,11 +114,11 @@ pub(super) fn place(operation: &DataMigrate, dataset: &Dataset) -> Result<Option
     }
 
     // Describe the directory below that mount as a Storage, with the mount's options and keys.
-    let parts = rest.split('/').filter(|part| !part.is_empty());
+    let parts = path_in_mount.split('/').filter(|part| !part.is_empty());
     let uri = parts.into_iter().try_fold(uri, |uri, part| uri.join(part)).map_err(|error| error.to_string())?;
-    let owner = dataset.status.as_ref().and_then(|status| status.source_cluster.clone());
+    let source_cluster = dataset.status.as_ref().and_then(|status| status.source_cluster.clone());
     let spec = StorageSpec {
-        cluster: if uri.is_local() { owner.unwrap_or_default() } else { String::new() },
+        cluster: if uri.is_local() { source_cluster.unwrap_or_default() } else { String::new() },
         uri: uri.to_string(),
         encrypt_options: match dataset.cutover() {
             Some(_) => mount.encrypt_options,
@@ -153,7 +157,7 @@ pub(super) fn route(
     clusters: &BTreeMap<String, Cluster>,
     scope: Scope<'_>,
 ) -> Result<Route, NoRoute> {
-    let in_cluster = |cluster: &str| {
+    let target_in_cluster = |cluster: &str| {
         let mut target = target.clone();
         cluster.clone_into(&mut target.spec.cluster);
         target
@@ -161,12 +165,13 @@ pub(super) fn route(
     if !target.spec.cluster.is_empty() {
         return route::direct(sources, target, clusters, scope);
     }
-    let mut owners = target.spec.encrypt_options.iter().map(|option| &option.value_from.secret_key_ref.cluster);
-    let found = match owners.find(|owner| !owner.is_empty()) {
-        Some(owner) => route_by_owner(sources, &in_cluster(owner), clusters, scope),
-        None => route::via_nearest_agent(sources, in_cluster, clusters, scope),
+    let mut secret_clusters =
+        target.spec.encrypt_options.iter().map(|option| &option.value_from.secret_key_ref.cluster);
+    let chosen_route = match secret_clusters.find(|secret_cluster| !secret_cluster.is_empty()) {
+        Some(secret_cluster) => route_by_owner(sources, &target_in_cluster(secret_cluster), clusters, scope),
+        None => route::via_nearest_agent(sources, target_in_cluster, clusters, scope),
     };
-    found.map(|route| Route { name: "push", ..route })
+    chosen_route.map(|route| Route { name: "push", ..route })
 }
 
 /// Routes to a target whose Secret stays in one cluster, so that only that cluster's agent can do the copy.

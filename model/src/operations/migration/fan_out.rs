@@ -105,16 +105,16 @@ impl Round<'_> {
         }
         let Some(dataset) = self.state.dataset() else { return self.stop() };
         let Inputs { operation, storages, now, .. } = self.state.inputs;
-        let chosen =
+        let version_choice =
             chosen_version::choose(&dataset, storages, &operation.spec.version, self.state.status.version, now);
         if self.state.status.passes.round_time.is_none()
-            && let Err(next) = self.begin(chosen.as_ref().err())
+            && let Err(next) = self.begin(version_choice.as_ref().err())
         {
             return next;
         }
-        self.state.chosen = chosen.unwrap_or_default();
+        self.state.chosen = version_choice.unwrap_or_default();
         self.state.status.version =
-            self.state.chosen.as_ref().map(|chosen| chosen.version.number).or(self.state.status.version);
+            self.state.chosen.as_ref().map(|choice| choice.version.number).or(self.state.status.version);
         let prices = cheapest::prices(&self.state, &dataset, operation.spec.verify);
         tree::arrange(&self.state, &prices, &dataset, &mut self.targets);
         if !self.state.status.passes.estimated
@@ -173,20 +173,20 @@ impl Round<'_> {
         }
     }
 
-    /// Begins a round of copies to all targets, if one is due. `bad_version` is the error from choosing the version, if
-    /// any. `Err` carries the next action if the operation must wait or has failed.
-    fn begin(&mut self, bad_version: Option<&(Reason, String)>) -> Result<(), Next> {
+    /// Begins a round of copies to all targets, if one is due. `version_error` is the error from choosing the version,
+    /// if any. `Err` carries the next action if the operation must wait or has failed.
+    fn begin(&mut self, version_error: Option<&(Reason, String)>) -> Result<(), Next> {
         let state = &mut self.state;
         let Inputs { operation, storages, dependency_state, now, .. } = state.inputs;
         let spec = &operation.spec;
-        if !(spec.common.dry_run || dependency::check(&mut state.status.operation, dependency_state, now))
-            || !follow::is_due(state)
-        {
+        let may_start = spec.common.dry_run || dependency::check(&mut state.status.operation, dependency_state, now);
+        if !may_start || !follow::is_due(state) {
             return Err(Next::Idle);
         }
-        if let Some(missing) = operation.targets().find(|name| self.targets.is_empty() && !storages.contains_key(*name))
+        if self.targets.is_empty()
+            && let Some(missing_storage) = operation.targets().find(|name| !storages.contains_key(*name))
         {
-            return Err(state.fail(Reason::StorageNotFound, &format!("there is no Storage {missing}")));
+            return Err(state.fail(Reason::StorageNotFound, &format!("there is no Storage {missing_storage}")));
         }
         if state.known.root.is_none() {
             return Err(location_sync::await_listing(state));
@@ -194,12 +194,13 @@ impl Round<'_> {
         if spec.follow.is_some() && state.known.rollback.is_some() {
             return Err(state.wait("waiting until the dataset's rollback is released".to_owned()));
         }
-        if let Some((reason, message)) = bad_version {
+        if let Some((reason, message)) = version_error {
             return Err(state.fail(reason.clone(), message));
         }
-        let has_limit = spec.max_cost.is_some() || self.quotas.iter().any(|quota| quota.spec.monthly_cost.is_some());
+        let has_cost_limit =
+            spec.max_cost.is_some() || self.quotas.iter().any(|quota| quota.spec.monthly_cost.is_some());
         state.status.passes.round_time = Some(now);
-        state.status.passes.estimated = !has_limit && !spec.common.dry_run;
+        state.status.passes.estimated = !has_cost_limit && !spec.common.dry_run;
         self.targets = operation
             .targets()
             .map(|name| TargetStatus { storage: name.to_owned(), ..TargetStatus::default() })
@@ -216,27 +217,15 @@ impl Round<'_> {
                 self.start(index, dataset, None);
             }
         }
-        let running = summary::message(
+        let running_summary = summary::message(
             self.targets.iter().filter(|target| target.operation.is_some() && !target.phase.is_final()),
         );
         let is_stranded = |target| is_unstarted(target) && self.upstream(target).is_some_and(has_failed);
-        if !running.is_empty() || self.targets.iter().any(is_stranded) {
-            return Err(self.state.wait(format!("waiting for estimates: {running}")));
+        if !running_summary.is_empty() || self.targets.iter().any(is_stranded) {
+            return Err(self.state.wait(format!("waiting for estimates: {running_summary}")));
         }
 
-        // Derive the plan of each other target from the estimate at the head of its chain of copies.
-        for index in 0..self.targets.len() {
-            let chain = std::iter::successors(Some(&self.targets[index]), |target| self.upstream(target));
-            let first = chain.take(self.targets.len()).last();
-            let estimate =
-                first.and_then(|first| Some((first.storage.as_str(), part_of(self.parts, first)?.status.as_ref()?)));
-            if let Some((plan, changes)) = estimate
-                .and_then(|estimate| tree::plan_onward(&self.state, prices, dataset, &self.targets[index], estimate))
-            {
-                self.targets[index].plan = Some(plan);
-                self.targets[index].changes = changes;
-            }
-        }
+        self.plan_onward_targets(prices, dataset);
 
         // Compare the total with `maxCost` and the Quotas. A dry run ends with this result.
         let Inputs { operation, now, .. } = self.state.inputs;
@@ -250,11 +239,11 @@ impl Round<'_> {
             if let Some(why) = refusal {
                 message += &self.state.record_dry_run_refusal(Reason::OverBudget, why);
             }
-            return Err(match summary::message(self.targets.iter().filter(|target| has_failed(target))) {
-                failures if failures.is_empty() => {
-                    self.state.finish(OperationPhase::Complete, Reason::DryRun, &message)
-                }
-                failures => self.state.fail(Reason::Incomplete, &failures),
+            let failures = summary::message(self.targets.iter().filter(|target| has_failed(target)));
+            return Err(if failures.is_empty() {
+                self.state.finish(OperationPhase::Complete, Reason::DryRun, &message)
+            } else {
+                self.state.fail(Reason::Incomplete, &failures)
             });
         }
 
@@ -265,6 +254,23 @@ impl Round<'_> {
         }
         self.state.status.passes.estimated = true;
         refusal.map_or(Ok(()), |why| Err(self.finish(OperationPhase::Failed, Reason::OverBudget, &why)))
+    }
+
+    /// Plans each target that reads another target's copy, from the estimate at the head of its chain of copies.
+    fn plan_onward_targets(&mut self, prices: &Prices<'_>, dataset: &Dataset) {
+        for index in 0..self.targets.len() {
+            let chain = std::iter::successors(Some(&self.targets[index]), |target| self.upstream(target));
+            let chain_head = chain.take(self.targets.len()).last();
+            let estimate = chain_head.and_then(|chain_head| {
+                Some((chain_head.storage.as_str(), part_of(self.parts, chain_head)?.status.as_ref()?))
+            });
+            if let Some((plan, changes)) = estimate
+                .and_then(|estimate| tree::plan_onward(&self.state, prices, dataset, &self.targets[index], estimate))
+            {
+                self.targets[index].plan = Some(plan);
+                self.targets[index].changes = changes;
+            }
+        }
     }
 
     /// The target whose copy this target reads. `None` if it reads the dataset directly.
@@ -300,17 +306,17 @@ impl Round<'_> {
             status.reason = Reason::Copying;
             return Next::Idle;
         }
-        let failed = self.targets.iter().filter(|target| has_failed(target)).count();
-        if failed > 0 {
-            let message = format!("{failed} of {} targets failed: {message}", self.targets.len());
+        let failed_count = self.targets.iter().filter(|target| has_failed(target)).count();
+        if failed_count > 0 {
+            let message = format!("{failed_count} of {} targets failed: {message}", self.targets.len());
             return self.finish(OperationPhase::Failed, Reason::Incomplete, &message);
         }
 
         // All targets are complete. A move now removes the other copies, once no other migration may be reading them.
         let mode = inputs.operation.spec.mode;
         if mode == MigrateMode::Move {
-            let mut running = inputs.peers.iter().filter(|peer| peer.is_running).map(|peer| peer.migration);
-            if let Some(peer) = running.find(|peer| peer.spec.mode != MigrateMode::Sync) {
+            let mut running_peers = inputs.peers.iter().filter(|peer| peer.is_running).map(|peer| peer.migration);
+            if let Some(peer) = running_peers.find(|peer| peer.spec.mode != MigrateMode::Sync) {
                 return self
                     .state
                     .wait(format!("waits for {}, which may read the copies to remove", peer.metadata.name));
@@ -320,10 +326,12 @@ impl Round<'_> {
         let root = self.targets.first().and_then(|target| target.root.clone());
         let is_common_root = self.targets.iter().all(|target| target.root == root);
         self.state.status.root = if is_common_root { root } else { None };
-        let reason = match self.targets.iter().any(|target| target.reason == Reason::SyncedFromCopy) {
-            _ if mode.makes_new_copy() => Reason::Verified,
-            true => Reason::SyncedFromCopy,
-            false => Reason::Synced,
+        let reason = if mode.makes_new_copy() {
+            Reason::Verified
+        } else if self.targets.iter().any(|target| target.reason == Reason::SyncedFromCopy) {
+            Reason::SyncedFromCopy
+        } else {
+            Reason::Synced
         };
         self.finish(OperationPhase::Complete, reason, &message)
     }
@@ -347,26 +355,27 @@ impl Round<'_> {
         new_copy::retire_others(&mut self.state, dataset, &new, is_superseded)
     }
 
-    /// Returns the part of the cost limit `max` that the target at `index` may spend: its planned cost, plus a
+    /// Returns the part of `cost_limit` that the target at `index` may spend: its planned cost, plus a
     /// proportional part of the spare budget.
-    fn cost_share(&self, index: usize, max: f64) -> f64 {
-        let cost = |target: &TargetStatus| summary::counted_plan(target).and_then(|plan| plan.cost).unwrap_or_default();
-        let committed = |target: &TargetStatus| {
-            if target.phase.is_final() { cost(target) } else { target.max_cost.unwrap_or_default() }
+    fn cost_share(&self, index: usize, cost_limit: f64) -> f64 {
+        let planned_cost =
+            |target: &TargetStatus| summary::counted_plan(target).and_then(|plan| plan.cost).unwrap_or_default();
+        let committed_cost = |target: &TargetStatus| {
+            if target.phase.is_final() { planned_cost(target) } else { target.max_cost.unwrap_or_default() }
         };
-        let remaining = (max - self.targets.iter().map(committed).sum::<f64>()).max(0.0);
-        let planned: f64 = self.targets.iter().filter(|target| is_unstarted(target)).map(cost).sum();
-        let own_cost = cost(&self.targets[index]);
+        let remaining_budget = (cost_limit - self.targets.iter().map(committed_cost).sum::<f64>()).max(0.0);
+        let unstarted_cost: f64 = self.targets.iter().filter(|target| is_unstarted(target)).map(planned_cost).sum();
+        let target_cost = planned_cost(&self.targets[index]);
         // After a failure the plans are out of date: a target that was going to read a copy for free may now have to
         // pay.
         let is_replanned = self.targets[index].after.is_none()
             && self.targets.iter().any(|target| has_failed(target) && target.max_cost.is_some());
-        let share = if is_replanned || planned <= 0.0 {
-            remaining - (planned - own_cost)
+        let share = if is_replanned || unstarted_cost <= 0.0 {
+            remaining_budget - (unstarted_cost - target_cost)
         } else {
-            remaining * (own_cost / planned)
+            remaining_budget * (target_cost / unstarted_cost)
         };
-        share.max(own_cost).min(remaining)
+        share.max(target_cost).min(remaining_budget)
     }
 
     /// Whether a cutover has made a target the dataset's source.

@@ -76,19 +76,19 @@ pub(super) fn observe(state: &mut State<'_>) {
     if !operation.follows() || state.status.operation.phase.is_final() {
         return;
     }
-    let observed = Observations::of(state);
+    let observations = Observations::of(state);
     let follow = state.status.follow.get_or_insert_default();
 
     // Collect the paths that the folder watch has reported. Before its first report, anything may have changed.
-    if let Some(report) = observed.folders {
-        let is_first = follow.watch_cursor.is_empty() && report.problem.is_none();
-        let mut changed = report.read(&mut follow.watch_cursor);
-        if is_first {
-            changed.push(ANYWHERE.to_owned());
+    if let Some(report) = observations.folders {
+        let is_first_report = follow.watch_cursor.is_empty() && report.problem.is_none();
+        let mut changed_paths = report.read(&mut follow.watch_cursor);
+        if is_first_report {
+            changed_paths.push(ANYWHERE.to_owned());
         }
-        merge(&mut follow.changed_prefixes, &changed);
+        merge(&mut follow.changed_prefixes, &changed_paths);
     }
-    follow.watch = observed.folders.map(|report| match (&report.problem, &report.remark) {
+    follow.watch = observations.folders.map(|report| match (&report.problem, &report.remark) {
         (Some(problem), _) => format!("only passes find changes, because {}", problem.message),
         (None, Some(remark)) => format!("the folders are watched; {remark}"),
         (None, None) => "the folders are watched".to_owned(),
@@ -97,10 +97,10 @@ pub(super) fn observe(state: &mut State<'_>) {
     // While polls replace passes, a changed listing starts a pass immediately, and any other trouble resumes the
     // passes.
     if let Some(polls) = follow.polls.as_mut().filter(|polls| polls.replace_passes) {
-        if polls.fingerprint != observed.fingerprint {
+        if polls.fingerprint != observations.fingerprint {
             polls.replace_passes = false;
             follow.full_pass_time = Some(now);
-        } else if !observed.is_in_order {
+        } else if !observations.is_in_order {
             resume_passes(operation, follow, now);
         }
         state.status.passes.next_time = state.status.passes.next_time.min(follow.full_pass_time);
@@ -126,45 +126,43 @@ pub(super) fn is_due(state: &mut State<'_>) -> bool {
     if !operation.follows() {
         return state.status.passes.next_time.is_none();
     }
-    let observed = Observations::of(state);
+    let observations = Observations::of(state);
     // A watch is assigned only after the first scan, so the wait for it counts from that scan.
-    let scanned = state
+    let first_scan_time = state
         .known
         .conditions
         .iter()
         .find(|condition| condition.kind == scanned::CONDITION)
         .map(|condition| condition.last_transition_time);
-    let since = operation.metadata.creation_timestamp.map(|created| created.max(scanned.unwrap_or(created)));
-    let is_new = since.is_some_and(|since| seconds(since, now) < WATCH_PATIENCE_SECONDS);
+    let wait_start =
+        operation.metadata.creation_timestamp.map(|created| created.max(first_scan_time.unwrap_or(created)));
+    let may_await_watch = wait_start.is_some_and(|wait_start| seconds(wait_start, now) < WATCH_PATIENCE_SECONDS);
     let trigger_key = trigger_key_of(operation, &state.known);
-    let listed = state.known.scan.listed_changes;
+    let listed_changes = state.known.scan.listed_changes;
     let status = &mut state.status;
     let follow = status.follow.get_or_insert_default();
     // Before the first pass, wait briefly for the first report of the folder watch.
-    if is_new
-        && follow.passes == 0
-        && observed.has_folders
-        && observed.folders.is_none()
-        && observed.silent_since.is_none()
-    {
+    let is_watch_report_expected =
+        observations.has_folders && observations.folders.is_none() && observations.silent_since.is_none();
+    if may_await_watch && follow.passes == 0 && is_watch_report_expected {
         status.operation.wait("waiting until the dataset's folders are watched".to_owned());
         return false;
     }
 
     // Reported changes, rescans and spec edits end the pause. Changes that need a full listing wait until
     // `rested_time`.
-    let lists_all = follow.changed_prefixes == [ANYWHERE]
+    let needs_full_listing = follow.changed_prefixes == [ANYWHERE]
         || follow.copied_changes.is_none()
         || status.plan.as_ref().is_some_and(|plan| !plan.through.is_empty());
-    let has_changed = !follow.changed_prefixes.is_empty() && (!lists_all || follow.rested_time <= Some(now));
-    if has_changed || follow.seen != trigger_key || follow.seen_changes != listed {
+    let has_changed = !follow.changed_prefixes.is_empty() && (!needs_full_listing || follow.rested_time <= Some(now));
+    if has_changed || follow.seen != trigger_key || follow.seen_changes != listed_changes {
         status.passes.next_time = None;
     }
     if follow.seen != trigger_key {
         follow.full_pass_time = None;
     }
     follow.seen = trigger_key;
-    follow.seen_changes = listed;
+    follow.seen_changes = listed_changes;
     if status.passes.next_time.is_some() {
         return false;
     }
@@ -172,7 +170,7 @@ pub(super) fn is_due(state: &mut State<'_>) -> bool {
     // The pass is due: give it the changed paths, and remember the polls' fingerprint from before it.
     merge(&mut follow.pass_prefixes, &std::mem::take(&mut follow.changed_prefixes));
     if let Some(polls) = &mut follow.polls {
-        polls.fingerprint = observed.fingerprint;
+        polls.fingerprint = observations.fingerprint;
     }
     true
 }
@@ -219,15 +217,15 @@ pub(super) fn end_pass(state: &mut State<'_>, phase: OperationPhase, reason: Rea
     if !operation.follows() {
         return state.finish(phase, reason, message);
     }
-    let observed = Observations::of(state);
+    let observations = Observations::of(state);
     let is_complete = phase == OperationPhase::Complete;
-    let is_quiet = is_complete && has_found_nothing(state);
+    let found_no_changes = is_complete && has_found_nothing(state);
     let status = &mut state.status;
     let pass = state.inputs.assigned.and_then(|(_, work)| work.pass.as_ref());
     // The source changes that the pass was given. They count as copied only if the pass is complete.
-    let follows = if is_complete { pass.and_then(|pass| pass.follows.as_ref()) } else { None };
-    let began = pass.map(|pass| pass.assigned).or(status.passes.round_time.take()).unwrap_or(now);
-    let pace = pace(operation, seconds(began, now));
+    let source_changes = if is_complete { pass.and_then(|pass| pass.follows.as_ref()) } else { None };
+    let start_time = pass.map(|pass| pass.assigned).or(status.passes.round_time.take()).unwrap_or(now);
+    let pace = pace(operation, seconds(start_time, now));
     let follow = status.follow.get_or_insert_default();
     follow.passes += 1;
     follow.pass_prefixes.clear();
@@ -236,10 +234,10 @@ pub(super) fn end_pass(state: &mut State<'_>, phase: OperationPhase, reason: Rea
     }
 
     // Show the result, with a remark if the folder watch has a problem.
-    let fell_back =
-        is_complete && observed.folders.is_some_and(|folders| folders.problem.is_some() || folders.remark.is_some());
+    let has_watch_trouble = is_complete
+        && observations.folders.is_some_and(|folders| folders.problem.is_some() || folders.remark.is_some());
     let remark = match &follow.watch {
-        Some(watch) if fell_back => format!("; {watch}"),
+        Some(watch) if has_watch_trouble => format!("; {watch}"),
         _ => String::new(),
     };
     status.operation.wait(format!("{message}{remark}"));
@@ -248,7 +246,7 @@ pub(super) fn end_pass(state: &mut State<'_>, phase: OperationPhase, reason: Rea
     status.passes.unreadable.clear();
     if is_complete {
         follow.failures = 0;
-        follow.synced_time = Some(began);
+        follow.synced_time = Some(start_time);
         // Until `rested_time`, reported changes start no full pass. Otherwise full passes could run back to back.
         follow.rested_time = after(now, pace.pass_seconds);
         status.operation.reason = Reason::Following;
@@ -259,24 +257,24 @@ pub(super) fn end_pass(state: &mut State<'_>, phase: OperationPhase, reason: Rea
     }
     // Schedule the next full pass. Notifications can be lost, so a pass that lists only notified paths does not
     // postpone it.
-    if follows.is_some_and(Follows::is_partial) && follow.full_pass_time.is_some() {
-        if !is_quiet {
+    if source_changes.is_some_and(Follows::is_partial) && follow.full_pass_time.is_some() {
+        if !found_no_changes {
             resume_passes(operation, follow, now);
             follow.polls = None;
             follow.was_notified = true;
         }
-    } else if is_quiet {
-        follow.full_pass_time = after(now, rest_quietly(follow, pace, &observed, now));
+    } else if found_no_changes {
+        follow.full_pass_time = after(now, rest_quietly(follow, pace, &observations, now));
     } else {
         // Do not back off after an incomplete pass: a few bad files must not delay the others.
         let earlier_failures = if reason == Reason::Incomplete { 0 } else { follow.failures.saturating_sub(1) };
-        let [pause, longest] = [pace.pause(0), pace.pause(0).max(MAX_PAUSE)].map(Duration::from_secs);
-        follow.full_pass_time = now.checked_add(Backoff::new(pause, longest).delay_after(earlier_failures)).ok();
+        let [pause, longest_pause] = [pace.pause(0), pace.pause(0).max(MAX_PAUSE)].map(Duration::from_secs);
+        follow.full_pass_time = now.checked_add(Backoff::new(pause, longest_pause).delay_after(earlier_failures)).ok();
         follow.quiet_time = Some(now);
         follow.polls = None;
         follow.was_notified = false;
     }
-    follow.copied_changes = follows.map(|follows| follows.listed_changes);
+    follow.copied_changes = source_changes.map(|source_changes| source_changes.listed_changes);
     status.passes.next_time = follow.full_pass_time;
     status.passes.estimated = false;
     status.operation.scan = None;
@@ -284,7 +282,7 @@ pub(super) fn end_pass(state: &mut State<'_>, phase: OperationPhase, reason: Rea
 }
 
 /// Sets up polls after a full pass has found no changes. Returns the seconds until the next full pass.
-fn rest_quietly(follow: &mut FollowStatus, pace: Pace, observed: &Observations<'_>, now: Timestamp) -> u64 {
+fn rest_quietly(follow: &mut FollowStatus, pace: Pace, observations: &Observations<'_>, now: Timestamp) -> u64 {
     let quiet_seconds = seconds(*follow.quiet_time.get_or_insert(now), now);
     let pause = pace.pause(quiet_seconds);
     // Do not poll a source that keeps changing: that would only double its listings.
@@ -292,11 +290,12 @@ fn rest_quietly(follow: &mut FollowStatus, pace: Pace, observed: &Observations<'
         return pause;
     }
     // Start new polls if listings have become much slower, because they would exceed the time limit of the old polls.
-    follow.polls.take_if(|polls| observed.fingerprint.is_none() && pace.pass_seconds > 2 * polls.pass_seconds + 5);
-    let new = Polls { after_pass: follow.passes, quiet_seconds, pass_seconds: pace.pass_seconds, ..Polls::default() };
-    let polls = follow.polls.get_or_insert(new);
+    follow.polls.take_if(|polls| observations.fingerprint.is_none() && pace.pass_seconds > 2 * polls.pass_seconds + 5);
+    let new_polls =
+        Polls { after_pass: follow.passes, quiet_seconds, pass_seconds: pace.pass_seconds, ..Polls::default() };
+    let polls = follow.polls.get_or_insert(new_polls);
     polls.replace_passes =
-        observed.is_in_order && polls.fingerprint.is_some() && polls.fingerprint == observed.fingerprint;
+        observations.is_in_order && polls.fingerprint.is_some() && polls.fingerprint == observations.fingerprint;
     if polls.replace_passes { pause_beside_polls(pause) } else { pause }
 }
 
@@ -308,34 +307,41 @@ pub(super) fn conclude(state: &mut State<'_>) {
     // Estimate once what a month without changes costs.
     if operation.spec.follow.is_some() && state.status.plan.as_ref().is_some_and(|plan| plan.idle_month.is_none()) {
         let pause = pace(operation, 0).pause(u64::MAX);
-        let month = cost::idle_month(state, pause, pause_beside_polls(pause));
-        state.status.plan.get_or_insert_default().idle_month = Some(month);
+        let idle_month = cost::idle_month(state, pause, pause_beside_polls(pause));
+        state.status.plan.get_or_insert_default().idle_month = Some(idle_month);
     }
     if !operation.follows() || state.status.operation.phase.is_final() {
         return;
     }
-    let observed = Observations::of(state);
+    let observations = Observations::of(state);
     let follow = state.status.follow.get_or_insert_default();
-    let quiet = quiet_seconds(follow, now);
-    let polls = follow.polls.as_ref().map(|polls| (pace(operation, polls.pass_seconds), polls.replace_passes));
+    let seconds_without_change = quiet_seconds(follow, now);
+    let poll_settings = follow.polls.as_ref().map(|polls| (pace(operation, polls.pass_seconds), polls.replace_passes));
 
     // The lag has a bound only if everything is copied, and a watch or polls would notice the next change.
     let has_copied_all = follow.failures == 0 && follow.changed_prefixes.is_empty() && follow.pass_prefixes.is_empty();
-    let bound = match polls {
-        _ if !(has_copied_all && observed.is_in_order) => None,
-        _ if observed.is_watched() => Some(0),
-        Some((pace, true)) => Some(pace.lag(quiet)),
-        _ => None,
+    let lag_bound = if !(has_copied_all && observations.is_in_order) {
+        None
+    } else if observations.is_watched() {
+        Some(0)
+    } else if let Some((pace, polls_replace_passes)) = poll_settings
+        && polls_replace_passes
+    {
+        Some(pace.lag(seconds_without_change))
+    } else {
+        None
     };
-    set_lag_bound(follow, bound, observed.silent_since.unwrap_or(now));
+    set_lag_bound(follow, lag_bound, observations.silent_since.unwrap_or(now));
 
     // When a pass or round begins, charge for the polls since the last one.
     let was_in_round = operation.status.as_ref().is_some_and(|status| status.passes.round_time.is_some());
-    if let Some(((pace, _), since)) = polls.zip(follow.synced_time)
-        && (state.charge.is_some() || (state.status.passes.round_time.is_some() && !was_in_round))
+    let begins_pass = state.charge.is_some();
+    let begins_round = state.status.passes.round_time.is_some() && !was_in_round;
+    if let Some(((pace, _), synced_time)) = poll_settings.zip(follow.synced_time)
+        && (begins_pass || begins_round)
     {
-        let pause = pace.pause(quiet);
-        cost::charge_polls(state, seconds(since, now).min(pause_beside_polls(pause)) / pause);
+        let pause = pace.pause(seconds_without_change);
+        cost::charge_polls(state, seconds(synced_time, now).min(pause_beside_polls(pause)) / pause);
     }
     update_lag(operation, &mut state.status, now);
 }

@@ -11,25 +11,27 @@ use crate::uri::Uri;
 /// If the path is not valid, or the Storage has several matching copies and the operation names no path.
 pub(super) fn target_uri(operation: &DataMigrate, dataset: &Dataset, target: &Storage) -> Result<Uri, String> {
     let join = |path: &str| {
-        let joined =
+        let joined_uri =
             Uri::parse(&target.spec.uri).and_then(|base| if path.is_empty() { Ok(base) } else { base.join(path) });
-        joined.map_err(|error| format!("{} cannot hold this dataset: {error}", target.spec.uri))
+        joined_uri.map_err(|error| format!("{} cannot hold this dataset: {error}", target.spec.uri))
     };
-    let Some(to) = &operation.spec.to.storage else { return join("") };
+    let Some(storage_target) = &operation.spec.to.storage else { return join("") };
     let is_new_copy = operation.spec.mode.makes_new_copy();
-    let is_continued = |copy: &&DatasetCopy| match (is_new_copy, copy.mirror) {
+    let can_continue = |copy: &&DatasetCopy| match (is_new_copy, copy.mirror) {
         (true, false) => copy.state == CopyState::Incomplete,
         (false, true) => copy.state != CopyState::Removing,
         _ => false,
     };
-    let homes = dataset.status.iter().flat_map(|status| &status.homes).filter(|copy| copy.is_in(target));
-    let uris: Vec<&str> = homes.filter(is_continued).map(|copy| copy.uri.as_str()).collect();
+    let copies_in_target = dataset.status.iter().flat_map(|status| &status.homes).filter(|copy| copy.is_in(target));
+    let continuable_uris: Vec<&str> = copies_in_target.filter(can_continue).map(|copy| copy.uri.as_str()).collect();
     let namespace = &dataset.metadata.namespace;
     let name = &dataset.metadata.name;
 
     // An explicit path wins, then the one copy that can be continued, then a default directory.
-    match uris[..] {
-        _ if !to.path.is_empty() => join(to.path.trim_matches('/')),
+    if !storage_target.path.is_empty() {
+        return join(storage_target.path.trim_matches('/'));
+    }
+    match continuable_uris[..] {
         [uri] => Uri::parse(uri).map_err(|error| error.to_string()),
         _ if is_new_copy => {
             let unique_name: String =
@@ -40,8 +42,8 @@ pub(super) fn target_uri(operation: &DataMigrate, dataset: &Dataset, target: &St
         [] => join(&format!("{namespace}.{name}")),
         _ => Err(format!(
             "the dataset has several synced copies in Storage {}: {}; choose one with --path",
-            to.name,
-            uris.join(", ")
+            storage_target.name,
+            continuable_uris.join(", ")
         )),
     }
 }

@@ -28,15 +28,52 @@ fn preconditions(
     cluster: &str,
 ) -> Result<Preconditions, String> {
     let inputs = state.inputs;
-    let meta = &dataset.metadata;
+    let metadata = &dataset.metadata;
     let spec = &inputs.operation.spec;
 
-    // Choose the advice that a refusal gives.
+    let advice = overlap_advice(state, dataset);
+
+    // Find the dataset's copy at this very target, which is no obstacle.
+    let only_checks = spec.mode == MigrateMode::Verify || state.action.replaces_lost_source();
+    let storage = if only_checks { checked_storage(state) } else { state.storage() };
+    let is_target_copy = |copy: &&DatasetCopy| {
+        let is_same_kind = only_checks || copy.mirror != spec.mode.makes_new_copy();
+        is_same_kind && copy.uri == endpoint.uri.to_string() && storage.is_some_and(|storage| copy.is_in(storage))
+    };
+    let copy = state.known.homes.iter().find(is_target_copy);
+    let target_copy_id = copy.map(DatasetCopy::id);
+
+    // Collect the other occupied locations. A mirror that has completed a pass ignores overlapping sources, because
+    // they were created later. Such a mirror, or a target that the user has spelt out, may also overlap the namespace's
+    // locations that only commands have synced (`gives_way`).
+    let own_places = overlaps::of_dataset(dataset, inputs.storages);
+    let other_places =
+        inputs.registry.occupants.iter().filter(|occupant| !occupant.is_of(&metadata.namespace, &metadata.name));
+    let target = Target { endpoint, cluster, dataset: (&metadata.namespace, &metadata.name), advice };
+    let is_established_mirror = copy.is_some_and(overlaps::is_established_mirror);
+    let other_places =
+        other_places.filter(|occupant| !(is_established_mirror && occupant.is_source_on(target, inputs.clusters)));
+    let may_share = is_established_mirror || names_location(state);
+    let gives_way = |other: &Occupant| may_share && other.gives_way && other.namespace == metadata.namespace;
+    // Among the dataset's own places, only a copy nested with the target may be overlapped. Its source never may, and
+    // neither may a copy with the target's URI, which could be the target itself under another Storage.
+    let is_nested_copy = |place: &Occupant| place.role == overlaps::Role::Copy && place.endpoint.uri != endpoint.uri;
+    let own_places = own_places
+        .iter()
+        .filter(|place| Some(&place.copy) != target_copy_id.as_ref() && !(is_nested_copy(place) && gives_way(place)));
+    overlaps::preconditions(target, own_places.chain(other_places.filter(|other| !gives_way(other))), inputs.clusters)
+}
+
+/// What the user can do if the operation's target is refused because it overlaps another location.
+fn overlap_advice(state: &State<'_>, dataset: &Dataset) -> &'static str {
+    let spec = &state.inputs.operation.spec;
+    if spec.to.external_storage.is_some() {
+        return "choose another location";
+    }
     let is_in_source = |storage: &Storage| {
         dataset.sources().iter().any(|source| crate::uri::contains(&source.mount_point, &storage.spec.uri))
     };
-    let advice = match spec.mode {
-        _ if spec.to.external_storage.is_some() => "choose another location",
+    match spec.mode {
         MigrateMode::Sync if names_location(state) => "choose another target",
         MigrateMode::Sync | MigrateMode::Cutover if state.storage().is_some_and(is_in_source) => {
             "choose another Storage, or exclude this one from the source"
@@ -44,33 +81,7 @@ fn preconditions(
         MigrateMode::Sync | MigrateMode::Cutover => "choose another --path",
         MigrateMode::Copy | MigrateMode::Move => "choose another Storage",
         MigrateMode::Verify => "it is not repaired while that is so",
-    };
-
-    // Find the dataset's copy at this very target, which is no obstacle.
-    let only_checks = spec.mode == MigrateMode::Verify || state.action.replaces_lost_source();
-    let storage = if only_checks { checked_storage(state) } else { state.storage() };
-    let is_itself = |copy: &&DatasetCopy| {
-        let is_same_kind = only_checks || copy.mirror != spec.mode.makes_new_copy();
-        is_same_kind && copy.uri == endpoint.uri.to_string() && storage.is_some_and(|storage| copy.is_in(storage))
-    };
-    let copy = state.known.homes.iter().find(is_itself);
-    let itself = copy.map(DatasetCopy::id);
-
-    // Collect the other occupied locations. A mirror that has completed a pass ignores overlapping sources, because
-    // they were created later. Such a mirror, or a target that the user has spelt out, may also overlap the namespace's
-    // locations that only commands have synced (`gives_way`).
-    let own = overlaps::of_dataset(dataset, inputs.storages);
-    let others = inputs.registry.occupants.iter().filter(|occupant| !occupant.is_of(&meta.namespace, &meta.name));
-    let target = Target { endpoint, cluster, dataset: (&meta.namespace, &meta.name), advice };
-    let came_first = copy.is_some_and(overlaps::is_established_mirror);
-    let others = others.filter(|occupant| !(came_first && occupant.is_source_on(target, inputs.clusters)));
-    let may_share = came_first || names_location(state);
-    let gives_way = |other: &Occupant| may_share && other.gives_way && other.namespace == meta.namespace;
-    // Among the dataset's own places, only a copy nested with the target may be overlapped. Its source never may, and
-    // neither may a copy with the target's URI, which could be the target itself under another Storage.
-    let is_nested_copy = |own: &Occupant| own.role == overlaps::Role::Copy && own.endpoint.uri != endpoint.uri;
-    let own = own.iter().filter(|own| Some(&own.copy) != itself.as_ref() && !(is_nested_copy(own) && gives_way(own)));
-    overlaps::preconditions(target, own.chain(others.filter(|other| !gives_way(other))), inputs.clusters)
+    }
 }
 
 /// Whether a user has spelt out the target of a sync, or of its rule, as a folder or a URI.
@@ -101,26 +112,26 @@ fn refuse(state: &mut State<'_>, reason: Reason, message: &str) -> Next {
 /// repository. `Err` carries the next action.
 pub(super) fn check_place(state: &mut State<'_>, dataset: &Dataset, storage: &Storage, uri: &Uri) -> Result<(), Next> {
     let is_mirror = !state.inputs.operation.spec.mode.makes_new_copy();
-    let inside = Uri::parse(&storage.spec.uri).ok().and_then(|base| uri.path().strip_prefix(base.path()));
+    let path_in_storage = Uri::parse(&storage.spec.uri).ok().and_then(|base| uri.path().strip_prefix(base.path()));
     let is_new = !state.known.homes.iter().any(|copy| copy.is_in(storage) && copy.uri == uri.to_string());
-    let reserved = if uri.path().split('/').any(|name| name == DIRECTORY) {
+    let reserved_for = if uri.path().split('/').any(|name| name == DIRECTORY) {
         Some("the files that are kept for earlier versions")
-    } else if is_new && inside.and_then(|path| path.split('/').nth(1)) == Some(CATALOG_DIRECTORY) {
+    } else if is_new && path_in_storage.and_then(|path| path.split('/').nth(1)) == Some(CATALOG_DIRECTORY) {
         Some("the exports of the catalog")
     } else {
         None
     };
-    let checked = match reserved {
-        Some(what) if location_sync::applies(state.inputs.operation) => {
-            Err(format!("{uri} overlaps {what}; choose another target"))
+    let overlap_check = match reserved_for {
+        Some(contents) if location_sync::applies(state.inputs.operation) => {
+            Err(format!("{uri} overlaps {contents}; choose another target"))
         }
-        Some(what) => {
-            Err(format!("{uri} overlaps {what}; choose another {}", if is_mirror { "--path" } else { "Storage" }))
+        Some(contents) => {
+            Err(format!("{uri} overlaps {contents}; choose another {}", if is_mirror { "--path" } else { "Storage" }))
         }
         None => preconditions(state, dataset, &route::storage_endpoint(storage, uri.clone()), &storage.spec.cluster)
             .map(drop),
     };
-    checked.map_err(|why| refuse(state, Reason::Overlap, &why))
+    overlap_check.map_err(|why| refuse(state, Reason::Overlap, &why))
 }
 
 /// Whether the user has set `takeOver`, and no pass has used it yet.
@@ -169,60 +180,75 @@ pub(super) fn attach(state: &mut State<'_>, executor: &str, work: &mut MigrateWo
     let mut preconditions = match preconditions(state, &dataset, &work.target, executor) {
         Ok(preconditions) => preconditions,
         Err(why) => {
-            super::running::interrupt_mirror(state, work, false);
+            let has_written = false;
+            super::running::interrupt_mirror(state, work, has_written);
             state.charge = None;
             return Err(refuse(state, Reason::Overlap, &why));
         }
     };
 
-    // A target in a Storage also has an ownership claim. Build the token with which the agent checks and updates it.
+    // A target in a Storage also has an ownership claim.
     let storage = if *work.task() == Task::Check { checked_storage(state) } else { state.storage() };
     if let Some(storage) = storage {
-        let uri = work.target.uri.to_string();
-        let index = state.known.homes.iter().position(|copy| copy.is_in(storage) && copy.uri == uri);
-        let mut copy =
-            index.map_or_else(|| state.new_copy_record(storage, work), |index| state.known.homes[index].clone());
-        let mut claim: Claim = claims::wanted(&dataset, &state.known, &copy, inputs.registry);
-        // A location that is new to the dataset may hold a copy from a deleted namespace of the same name. Only an
-        // administrator may take over such a copy.
-        let may_inherit = !claim.predecessor.is_empty() && copy.root.is_empty();
-        let takes_over = takes_over(state) && (!may_inherit || inputs.operation.metadata.trusted() == Some(true));
-        // The claim must mark the copy as the source before the switch. Otherwise, losing the hub between the two would
-        // leave no trace of the cutover.
-        let is_proof = spec.mode == MigrateMode::Cutover && state.status.passes.deadline.is_some();
-        claim.is_source |= is_proof;
-        let writes = *work.task() != Task::Check;
-        if writes {
-            if takes_over {
-                claims::take_over(&mut copy, inputs.now);
-            }
-            claims::count_pass(&mut copy, &claim);
-        }
-        let writer = format!("{} {}", work.operation, inputs.now);
-        preconditions.claim = claims::token(&copy, storage, claim, writes.then_some(&writer));
-        preconditions.claim.iter_mut().for_each(|(_, token)| token.location = location_sync::rights(inputs.operation));
-        if work.is_dry_run() {
-            // Other passes and tags may advance the claim during a dry run, so only a claim of another owner stops the
-            // dry run.
-            preconditions.claim.iter_mut().for_each(|(_, token)| token.known = u64::MAX);
-        } else {
-            preconditions.claim.iter_mut().for_each(|(_, token)| token.always = is_proof);
-            state.status.passes.took_over |= takes_over && writes;
-            if let Some(index) = index {
-                state.known.homes[index] = copy;
-            }
-        }
+        attach_claim(state, &dataset, storage, work, &mut preconditions);
     }
     work.preconditions = Some(Box::new(preconditions));
     Ok(())
 }
 
+/// Adds to `preconditions` the token with which the agent checks and updates the ownership claim of the target copy.
+/// For a pass that writes, also increases the claim's counter.
+fn attach_claim(
+    state: &mut State<'_>,
+    dataset: &Dataset,
+    storage: &Storage,
+    work: &MigrateWork,
+    preconditions: &mut Preconditions,
+) {
+    let inputs = state.inputs;
+    let uri = work.target.uri.to_string();
+    let copy_index = state.known.homes.iter().position(|copy| copy.is_in(storage) && copy.uri == uri);
+    let mut copy = copy_index
+        .map_or_else(|| state.new_copy_record(storage, work), |copy_index| state.known.homes[copy_index].clone());
+    let mut claim: Claim = claims::wanted(dataset, &state.known, &copy, inputs.registry);
+    // A location that is new to the dataset may hold a copy from a deleted namespace of the same name. Only an
+    // administrator may take over such a copy.
+    let may_inherit = !claim.predecessor.is_empty() && copy.root.is_empty();
+    let takes_over = takes_over(state) && (!may_inherit || inputs.operation.metadata.trusted() == Some(true));
+    // The claim must mark the copy as the source before the switch. Otherwise, losing the hub between the two would
+    // leave no trace of the cutover.
+    let may_prove_cutover =
+        inputs.operation.spec.mode == MigrateMode::Cutover && state.status.passes.deadline.is_some();
+    claim.is_source |= may_prove_cutover;
+    let writes = *work.task() != Task::Check;
+    if writes {
+        if takes_over {
+            claims::take_over(&mut copy, inputs.now);
+        }
+        claims::count_pass(&mut copy, &claim);
+    }
+    let writer = format!("{} {}", work.operation, inputs.now);
+    preconditions.claim = claims::token(&copy, storage, claim, writes.then_some(&writer));
+    preconditions.claim.iter_mut().for_each(|(_, token)| token.location = location_sync::rights(inputs.operation));
+    if work.is_dry_run() {
+        // Other passes and tags may advance the claim during a dry run, so only a claim of another owner stops the
+        // dry run.
+        preconditions.claim.iter_mut().for_each(|(_, token)| token.known = u64::MAX);
+    } else {
+        preconditions.claim.iter_mut().for_each(|(_, token)| token.always = may_prove_cutover);
+        state.status.passes.took_over |= takes_over && writes;
+        if let Some(copy_index) = copy_index {
+            state.known.homes[copy_index] = copy;
+        }
+    }
+}
+
 /// After a pass has ended, records what its agent found out about the copy's claim and the source folders.
 pub(super) fn ended(state: &mut State<'_>, cluster: &str, work: &MigrateWork, report: &MigrateReport) {
-    let refusal = report.problem.as_ref().filter(|problem| problem.reason == Reason::NotOwner);
+    let ownership_refusal = report.problem.as_ref().filter(|problem| problem.reason == Reason::NotOwner);
     // If the agent found another owner's claim, record that the dataset has lost the copy. Repairs and dry runs are
     // exempt: they do not increase the claim's counter, so the claim may have advanced since they were assigned.
-    if let Some(problem) = refusal
+    if let Some(problem) = ownership_refusal
         && *work.task() != Task::Check
         && !work.is_dry_run()
         && let Some(copy) = state.home_of(work).filter(|copy| !copy.root.is_empty() || !copy.mirror)
@@ -243,12 +269,12 @@ pub(super) fn ended(state: &mut State<'_>, cluster: &str, work: &MigrateWork, re
     }
     // The stored claim records each pass that wrote or compared files, even if the version stayed the same. The copy's
     // description must match the claim, so record the pass here too.
-    let had_work = |result: &PassResult| {
+    let wrote_or_compared = |result: &PassResult| {
         result.stopped_by.is_none()
             && (!result.changes.is_empty() || result.changes.compared > 0 || work.keeps_owners())
     };
     if work.updates_mirror()
-        && report.result.as_deref().is_some_and(had_work)
+        && report.result.as_deref().is_some_and(wrote_or_compared)
         && let Some(copy) = state.home_of(work)
     {
         copy.claim.changed_at = copy.claim.counter;
@@ -261,16 +287,20 @@ pub(super) fn ended(state: &mut State<'_>, cluster: &str, work: &MigrateWork, re
             copy.claim.taken_over = false;
         }
     }
-    // Update the record of the source folders only if the pass has seen the same folders on the same machine.
-    let found = report.result.as_ref().map_or(&[][..], |result| &result.folders);
+    record_source_folders(state, cluster, work, report);
+}
+
+/// Updates the record of the source folders, but only if the pass has seen the same folders on the same machine.
+fn record_source_folders(state: &mut State<'_>, cluster: &str, work: &MigrateWork, report: &MigrateReport) {
+    let seen_folders = report.result.as_ref().map_or(&[][..], |result| &result.folders);
     if let Some(dataset) = state.inputs.dataset
-        && !found.is_empty()
+        && !seen_folders.is_empty()
         && !work.folders.is_elsewhere
-        && let Some(owner) = state.known.source_folders.first().map(|folder| folder.cluster.clone())
-        && folders::share_machine(&owner, cluster, state.inputs.clusters)
-        && found.len() == state.known.source_folders.len()
-        && found.iter().zip(&state.known.source_folders).all(|(found, known)| found.uri == known.uri)
+        && let Some(source_cluster) = state.known.source_folders.first().map(|folder| folder.cluster.clone())
+        && folders::share_machine(&source_cluster, cluster, state.inputs.clusters)
+        && seen_folders.len() == state.known.source_folders.len()
+        && seen_folders.iter().zip(&state.known.source_folders).all(|(seen, recorded)| seen.uri == recorded.uri)
     {
-        folders::record(dataset, &mut state.known, &owner, found);
+        folders::record(dataset, &mut state.known, &source_cluster, seen_folders);
     }
 }

@@ -25,20 +25,20 @@ fn restores(state: &State<'_>, copy: &DatasetCopy) -> bool {
 /// versions.
 pub(super) fn begin(state: &mut State<'_>, work: &mut MigrateWork) {
     let Some(copy) = state.home_of(work).cloned() else { return };
-    let known = &state.known;
-    let mut roots = copy.kept.clone();
-    roots.retain(|root| kept::is_wanted(known, &copy, root));
+    let dataset_status = &state.known;
+    let mut roots_to_keep = copy.kept.clone();
+    roots_to_keep.retain(|root| kept::is_wanted(dataset_status, &copy, root));
     let goes_back = state.status.version.is_some() && work.root.as_ref() != Some(&copy.root);
     // Keep the last complete version for a CopyRule: a follower may begin its next pass before the rule has made that
     // version a restore point.
-    let is_last_complete = copy.state == CopyState::Ready && last_copy::serves_rule(known, &copy);
-    if kept::is_requested(known, &copy, &copy.root)
+    let is_last_complete = copy.state == CopyState::Ready && last_copy::serves_rule(dataset_status, &copy);
+    if kept::is_requested(dataset_status, &copy, &copy.root)
         || is_last_complete
-        || (goes_back && kept::is_latest(known, &copy.root))
+        || (goes_back && kept::is_latest(dataset_status, &copy.root))
     {
-        kept::add(&mut roots, &copy.root);
+        kept::add(&mut roots_to_keep, &copy.root);
     }
-    set_kept_versions(state, work, roots);
+    set_kept_versions(state, work, roots_to_keep);
 
     // Update the mirror's record. A mirror to which a user restores a version no longer belongs to a rule.
     let is_restored = restores(state, &copy);
@@ -60,16 +60,20 @@ pub(super) fn extend(state: &mut State<'_>, cluster: &str, work: &mut MigrateWor
     let has_ended = |report: &MigrateReport| {
         report.pass == work.pass_number() && matches!(report.phase, MigratePhase::Done | MigratePhase::Failed)
     };
-    let is_able =
+    let agent_keeps_versions =
         state.inputs.clusters.get(cluster).is_some_and(|cluster| features::supports(cluster, features::KEPT_VERSIONS));
-    if !work.updates_mirror() || !is_able || state.is_stopping() || state.inputs.report.is_some_and(has_ended) {
+    if !work.updates_mirror()
+        || !agent_keeps_versions
+        || state.is_stopping()
+        || state.inputs.report.is_some_and(has_ended)
+    {
         return;
     }
     let Some(copy) = state.home_of(work).cloned() else { return };
-    let mut roots = work.keep().map(|keep| keep.roots.clone()).unwrap_or_default();
-    if kept::is_requested(&state.known, &copy, &copy.root) && !roots.contains(&copy.root) {
-        roots.push(copy.root);
-        set_kept_versions(state, work, roots);
+    let mut roots_to_keep = work.keep().map(|keep| keep.roots.clone()).unwrap_or_default();
+    if kept::is_requested(&state.known, &copy, &copy.root) && !roots_to_keep.contains(&copy.root) {
+        roots_to_keep.push(copy.root);
+        set_kept_versions(state, work, roots_to_keep);
 
         // A higher pass number makes the agent start the pass anew.
         work.pass.iter_mut().filter(|pass| pass.keep.is_some()).for_each(|pass| pass.number += 1);
@@ -104,13 +108,16 @@ pub(super) fn ended(state: &mut State<'_>, work: &MigrateWork, report: &MigrateR
 /// Adds a warning to the result if the mirror had a tagged version before this step, and no copy keeps that version
 /// now.
 pub(super) fn note_unkept_version(state: &mut State<'_>, work: &MigrateWork) {
-    let mut before = state.inputs.dataset.iter().flat_map(|dataset| &dataset.status).flat_map(|status| &status.homes);
+    let mut copies_before_step =
+        state.inputs.dataset.iter().flat_map(|dataset| &dataset.status).flat_map(|status| &status.homes);
     let storage = state.inputs.operation.target();
-    let mirror = before.find(|copy| copy.uri == work.target.uri.to_string() && Some(&*copy.storage) == storage);
+    let mirror =
+        copies_before_step.find(|copy| copy.uri == work.target.uri.to_string() && Some(&*copy.storage) == storage);
     let Some((mirror, dataset)) = mirror.zip(state.dataset()) else { return };
-    let tagged = state.known.versions.iter().filter(|version| !version.tags.is_empty());
-    let mut in_mirror = tagged.filter(|version| mirror.root == version.root || mirror.kept.contains(&version.root));
-    let warning = in_mirror.find_map(|version| match keeping(&dataset, version) {
+    let tagged_versions = state.known.versions.iter().filter(|version| !version.tags.is_empty());
+    let mut versions_in_mirror =
+        tagged_versions.filter(|version| mirror.root == version.root || mirror.kept.contains(&version.root));
+    let warning = versions_in_mirror.find_map(|version| match keeping(&dataset, version) {
         Keeping::NotKept(why) => Some(format!("{} is not kept, because {why}", kept::label(version))),
         Keeping::Pending(why)
             if state.known.homes.iter().any(|copy| may_have_files_of(&state.known, copy, version)) =>
@@ -119,5 +126,7 @@ pub(super) fn note_unkept_version(state: &mut State<'_>, work: &MigrateWork) {
         }
         _ => None,
     });
-    warning.into_iter().for_each(|warning| state.note(warning));
+    if let Some(warning) = warning {
+        state.note(warning);
+    }
 }

@@ -21,22 +21,22 @@ pub(super) fn record(state: &mut State<'_>, work: &MigrateWork, result: &PassRes
     if work.writes_tables() {
         return;
     }
-    if let Some(found) = &result.warnings {
-        state.status.warnings.clone_from(found);
+    if let Some(agent_warnings) = &result.warnings {
+        state.status.warnings.clone_from(agent_warnings);
     }
-    let mut warnings = buckets::lost_locks(spec, result);
+    let mut new_warnings = buckets::lost_locks(spec, result);
     if !options.relocate_tables {
-        warnings.extend(iceberg_warning(state, work, result));
-        warnings.extend(
+        new_warnings.extend(iceberg_warning(state, work, result));
+        new_warnings.extend(
             rules::table_problems(state)
                 .map(|problems| format!("these tables may still need the old place: {problems}")),
         );
     }
     if options.allow_left_out && result.changes.foreign_in_tables > 0 {
-        warnings.push(foreign_files(&result.changes, &result.foreign_in_tables));
+        new_warnings.push(foreign_files(&result.changes, &result.foreign_in_tables));
     }
-    warnings.retain(|warning| !state.status.warnings.contains(warning));
-    state.status.warnings.extend(warnings);
+    new_warnings.retain(|warning| !state.status.warnings.contains(warning));
+    state.status.warnings.extend(new_warnings);
 }
 
 /// A warning that names the Iceberg tables which still point at the old location. There is none if the bucket keeps its

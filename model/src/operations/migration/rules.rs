@@ -24,20 +24,20 @@ const WINDOW_HOURS: i64 = 6;
 pub(super) fn of(state: &State<'_>) -> MirrorRules {
     let operation = state.inputs.operation;
     let spec = &state.inputs.operation.spec;
-    let inherited = || operation.metadata.annotations.get(RECENTLY_REMOVED)?.parse().ok();
-    let own = || recently_removed(state, operation.target().unwrap_or_default());
+    let inherited_removals = || operation.metadata.annotations.get(RECENTLY_REMOVED)?.parse().ok();
+    let own_removals = || recently_removed(state, operation.target().unwrap_or_default());
     let is_at_rules_path = operation.metadata.annotations.contains_key(FOR_RULE)
         && spec.to.storage.as_ref().is_some_and(|storage| !storage.path.is_empty());
-    let mirror = state.action.mirror();
+    let mirror_options = state.action.mirror();
     MirrorRules {
         max_delete: spec.max_delete,
-        recently_removed: inherited().unwrap_or_else(own),
-        allow_empty: mirror.allow_empty,
-        keep_foreign: mirror.keep_foreign,
-        takes_equal: mirror.keep_foreign && is_at_rules_path,
-        delete_before: mirror.delete_before,
-        delete_foreign: mirror.delete_foreign,
-        is_exact: mirror.delete_foreign,
+        recently_removed: inherited_removals().unwrap_or_else(own_removals),
+        allow_empty: mirror_options.allow_empty,
+        keep_foreign: mirror_options.keep_foreign,
+        takes_equal: mirror_options.keep_foreign && is_at_rules_path,
+        delete_before: mirror_options.delete_before,
+        delete_foreign: mirror_options.delete_foreign,
+        is_exact: mirror_options.delete_foreign,
         no_delete: state.action.sync().no_delete,
         skips_busy: operation.metadata.annotations.contains_key(FOR_RULE),
         reports_lost: state.copies_other_version() && !operation.metadata.annotations.contains_key(FOR_RULE),
@@ -71,37 +71,39 @@ pub(super) fn record(
     now: Timestamp,
 ) {
     let index = follow.removals.iter().position(|removals| removals.storage == storage);
-    let mut recent = index.map_or_else(
+    let mut recent_removals = index.map_or_else(
         || RecentRemovals { storage: storage.to_owned(), ..RecentRemovals::default() },
         |index| follow.removals.remove(index),
     );
     match (reason, changes) {
-        (Reason::TooManyDeletions | Reason::SourceEmpty, _) if !recent.stopped => {
-            recent.hours.retain(|hour| is_recent(hour, now));
-            recent.stopped = true;
+        (Reason::TooManyDeletions | Reason::SourceEmpty, _) if !recent_removals.stopped => {
+            recent_removals.hours.retain(|hour| is_recent(hour, now));
+            recent_removals.stopped = true;
         }
         // A pass has succeeded again, so the user has allowed the removals or the files are back.
-        (Reason::Synced, _) if recent.stopped => recent.hours.clear(),
-        (Reason::Synced | Reason::Incomplete, Some(changes)) if !recent.stopped => {
+        (Reason::Synced, _) if recent_removals.stopped => recent_removals.hours.clear(),
+        (Reason::Synced | Reason::Incomplete, Some(changes)) if !recent_removals.stopped => {
             let added = changes.added;
             let removed = changes.lost();
-            recent.hours.retain(|hour| is_recent(hour, now));
+            recent_removals.hours.retain(|hour| is_recent(hour, now));
             // Added files offset the recorded removals, starting with the oldest.
-            let mut grown = added.saturating_sub(removed);
-            for hour in &mut recent.hours {
-                (hour.files, grown) = (hour.files.saturating_sub(grown), grown.saturating_sub(hour.files));
+            let mut net_added = added.saturating_sub(removed);
+            for hour in &mut recent_removals.hours {
+                (hour.files, net_added) = (hour.files.saturating_sub(net_added), net_added.saturating_sub(hour.files));
             }
-            let files = removed.saturating_sub(added);
-            match recent.hours.last_mut() {
-                Some(last) if now.duration_since(last.time) < SignedDuration::from_hours(1) => last.files += files,
-                _ => recent.hours.push(Removed { time: now, files }),
+            let net_removed = removed.saturating_sub(added);
+            match recent_removals.hours.last_mut() {
+                Some(last_hour) if now.duration_since(last_hour.time) < SignedDuration::from_hours(1) => {
+                    last_hour.files += net_removed;
+                }
+                _ => recent_removals.hours.push(Removed { time: now, files: net_removed }),
             }
-            recent.hours.retain(|hour| hour.files > 0);
+            recent_removals.hours.retain(|hour| hour.files > 0);
         }
         _ => {}
     }
-    if !recent.hours.is_empty() {
-        follow.removals.insert(index.unwrap_or(follow.removals.len()), recent);
+    if !recent_removals.hours.is_empty() {
+        follow.removals.insert(index.unwrap_or(follow.removals.len()), recent_removals);
     }
 }
 
@@ -113,15 +115,19 @@ pub(super) fn refusal(rules: &MirrorRules, plan: &Changes) -> Option<(Reason, St
 
 /// The reason and message for a planned pass that breaks a rule, with the option that would allow it.
 pub(super) fn explain(refusal: Refusal, rules: &MirrorRules, plan: &Changes) -> (Reason, String) {
-    let limit = rules.max_delete.map_or_else(|| "half".to_owned(), |max| format!("the {max} allowed"));
-    let together = rules.with_recent(plan);
-    let needed = plan.all_removed().max(together.removed);
-    let too_many = |Changes { removed, previous_files, .. }: &Changes, when: &str| {
+    let limit_text = rules.max_delete.map_or_else(|| "half".to_owned(), |max| format!("the {max} allowed"));
+    let with_recent_removals = rules.with_recent(plan);
+    let needed_limit = plan.all_removed().max(with_recent_removals.removed);
+    let explain_too_many = |Changes { removed, previous_files, .. }: &Changes, when: &str| {
         let files = number(*removed);
         let total = count(*previous_files, "file", "files");
-        let what = format!("{files} of the copy's {total} have left the source{when}, which is more than {limit}");
-        let earlier = if needed > *removed { ", which counts the removals of the last hours too" } else { "" };
-        (Reason::TooManyDeletions, format!("{what}; to remove them, use --max-delete {needed}{earlier}"))
+        let what = format!("{files} of the copy's {total} have left the source{when}, which is more than {limit_text}");
+        let earlier_removals_clause =
+            if needed_limit > *removed { ", which counts the removals of the last hours too" } else { "" };
+        (
+            Reason::TooManyDeletions,
+            format!("{what}; to remove them, use --max-delete {needed_limit}{earlier_removals_clause}"),
+        )
     };
     match refusal {
         Refusal::EmptySource => {
@@ -134,18 +140,19 @@ pub(super) fn explain(refusal: Refusal, rules: &MirrorRules, plan: &Changes) -> 
         }
         Refusal::TooManyDeletions if plan.removed_foreign > 0 => {
             let message = format!(
-                "the source lacks {} of the target's {} files, which is more than {limit}, and Fluvial did not write {} of \
-                 them; --dry-run lists them; to remove them, use --max-delete {needed}",
+                "the source lacks {} of the target's {} files, which is more than {limit_text}, and Fluvial did not \
+                 write {} of them; --dry-run lists them; to remove them, use --max-delete {needed_limit}",
                 plan.all_removed(),
                 plan.files_before(),
                 plan.removed_foreign
             );
             (Reason::TooManyDeletions, message)
         }
-        Refusal::TooManyDeletions => too_many(plan, ""),
-        Refusal::TooManyRecentDeletions => {
-            too_many(&together, &format!(" over several passes, {} of them already removed", rules.recently_removed))
-        }
+        Refusal::TooManyDeletions => explain_too_many(plan, ""),
+        Refusal::TooManyRecentDeletions => explain_too_many(
+            &with_recent_removals,
+            &format!(" over several passes, {} of them already removed", rules.recently_removed),
+        ),
         Refusal::ForeignFiles => {
             let message = format!(
                 "the target has files that Fluvial did not write at {} of the source's paths; move them away, choose another \
@@ -217,14 +224,14 @@ pub(super) fn plan_remarks(plan: &Changes, failed: u64) -> Vec<String> {
 
 /// Lists up to five tables that cannot be relocated, each with its reason. `None` if there are none.
 pub(super) fn table_problems(state: &State<'_>) -> Option<String> {
-    let mut all =
+    let mut problems =
         state.status.tables.iter().filter_map(|table| Some(format!("{:?} ({})", table.path, table.problem.as_ref()?)));
-    let first = all.by_ref().take(5).collect::<Vec<_>>().join(", ");
-    if first.is_empty() {
+    let first_five = problems.by_ref().take(5).collect::<Vec<_>>().join(", ");
+    if first_five.is_empty() {
         return None;
     }
-    let more = if all.next().is_some() { ", …" } else { "" };
-    Some(first + more)
+    let ellipsis = if problems.next().is_some() { ", …" } else { "" };
+    Some(first_five + ellipsis)
 }
 
 /// Why a cutover must not switch, if some of its tables cannot be relocated.

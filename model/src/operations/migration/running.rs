@@ -40,24 +40,24 @@ pub(super) fn refreshed(inputs: &Inputs<'_>, executor: &str, work: &MigrateWork)
 /// Otherwise it updates the operation's progress or ends the operation, and `Err` carries the next action.
 pub(super) fn result(state: &mut State<'_>, cluster: &str, work: &MigrateWork) -> Result<MigrateReport, Next> {
     let inputs = state.inputs;
-    let stop = state.is_stopping();
+    let is_stopping = state.is_stopping();
 
     // Keeps the assignment. With `cancel` set, the agent stops the pass and removes a partial new copy.
     let keep_assigned = |cancel| Next::Assign(cluster.to_owned(), Box::new(MigrateWork { cancel, ..work.clone() }));
     // Dry runs and checks leave no partial copy to remove, so they end without waiting for the agent.
-    if stop && (work.is_dry_run() || *work.task() == Task::Check) {
+    if is_stopping && (work.is_dry_run() || *work.task() == Task::Check) {
         return Err(state.cancel(if work.writes_tables() { STOPPED_RELOCATION } else { "stopped" }));
     }
     // An estimate stays Pending, so that it uses no slot and no budget.
     state.status.operation.phase = if work.is_dry_run() { OperationPhase::Pending } else { OperationPhase::Executing };
-    if let Some(message) = removed_cluster(&inputs, cluster, work, stop) {
+    if let Some(message) = removed_cluster(&inputs, cluster, work, is_stopping) {
         // A mirror stays, so record the interruption. An unfinished new copy is removed by its agent when the work is
         // unassigned.
         interrupt_mirror(state, work, !work.is_dry_run());
-        let phase = if stop { OperationPhase::Cancelled } else { OperationPhase::Failed };
+        let phase = if is_stopping { OperationPhase::Cancelled } else { OperationPhase::Failed };
         state.status.passes.ended = work.pass_number();
         state.status.passes.estimated = false;
-        return Err(if stop {
+        return Err(if is_stopping {
             state.finish(phase, Reason::ClusterRemoved, &message)
         } else {
             follow::end_pass(state, phase, Reason::ClusterRemoved, &message)
@@ -67,13 +67,13 @@ pub(super) fn result(state: &mut State<'_>, cluster: &str, work: &MigrateWork) -
     let is_current = |report: &&MigrateReport| report.pass == work.pass_number() && !report.is_elsewhere(&work.target);
     let report = inputs.report.filter(is_current);
     let has_ended = report.is_some_and(|report| matches!(report.phase, MigratePhase::Done | MigratePhase::Failed));
-    if outage::is_abandoned(state, cluster, work) && (stop || !has_ended) {
+    if outage::is_abandoned(state, cluster, work) && (is_stopping || !has_ended) {
         // The pass's progress is unknown, so assume that it has written to the mirror.
         interrupt_mirror(state, work, true);
         state.status.passes.ended = work.pass_number();
         state.status.passes.estimated = false;
         let message = format!("its pass was given up, because cluster {cluster} is Unreachable");
-        return Err(if stop {
+        return Err(if is_stopping {
             state.cancel(&message)
         } else {
             follow::end_pass(state, OperationPhase::Failed, Reason::AgentUnreachable, &message)
@@ -82,13 +82,13 @@ pub(super) fn result(state: &mut State<'_>, cluster: &str, work: &MigrateWork) -
     let Some(report) = report else {
         state.status.operation.message = format!("waiting for the agent of {cluster}");
         outage::note_problem(state, cluster, work, None);
-        return Err(keep_assigned(stop || (work.cancel && work.updates_mirror())));
+        return Err(keep_assigned(is_stopping || (work.cancel && work.updates_mirror())));
     };
     if report.progress != Progress::default() && !work.is_dry_run() {
         state.status.operation.progress = report.progress.clone();
     }
     let problem = report.problem.as_ref();
-    if let Some((phase, message)) = not_cleaned_up(work, problem, stop) {
+    if let Some((phase, message)) = not_cleaned_up(work, problem, is_stopping) {
         interrupt_mirror(state, work, true);
         return Err(state.finish(phase, Reason::NotCleanedUp, &message));
     }
@@ -98,10 +98,10 @@ pub(super) fn result(state: &mut State<'_>, cluster: &str, work: &MigrateWork) -
         && problem.is_some()
         && work.pass.as_ref().is_some_and(|pass| inputs.now.duration_since(pass.assigned) > PATIENCE);
     Err(match report.phase {
-        MigratePhase::Done | MigratePhase::Failed if !stop && !work.cancel => return Ok(report.clone()),
+        MigratePhase::Done | MigratePhase::Failed if !is_stopping && !work.cancel => return Ok(report.clone()),
         _ if cannot_begin => return Ok(MigrateReport { phase: MigratePhase::Failed, ..report.clone() }),
         // The hub, not the user, has stopped this pass, so the operation goes on with a new one.
-        MigratePhase::Discarded if !stop && work.updates_mirror() => {
+        MigratePhase::Discarded if !is_stopping && work.updates_mirror() => {
             interrupt_mirror(state, work, report.kept);
             space::collect(state, cluster, work);
             state.status.passes.ended = work.pass_number();
@@ -110,16 +110,16 @@ pub(super) fn result(state: &mut State<'_>, cluster: &str, work: &MigrateWork) -
         }
         MigratePhase::Discarded => discarded(state, work, report),
         // Keep the failure reason until the copy is removed.
-        _ if work.cancel && !stop => keep_assigned(true),
+        _ if work.cancel && !is_stopping => keep_assigned(true),
         phase => {
-            state.status.operation.reason = phase_reason(phase, stop);
-            let not_served = inputs.served.and_then(|served| served.problem.as_ref());
-            let problem = if stop { problem } else { not_served.or(problem) };
+            state.status.operation.reason = phase_reason(phase, is_stopping);
+            let relay_problem = inputs.served.and_then(|served| served.problem.as_ref());
+            let problem = if is_stopping { problem } else { relay_problem.or(problem) };
             state.status.operation.message =
                 problem.map_or_else(String::new, |problem| format!("{}: {}", problem.reason, problem.message));
             outage::note_problem(state, cluster, work, problem);
             let is_futile = outage::is_obsolete(state, work) || outage::gives_up_sources(state, work);
-            keep_assigned(stop || is_futile || space::should_restart(state, work, report))
+            keep_assigned(is_stopping || is_futile || space::should_restart(state, work, report))
         }
     })
 }

@@ -11,7 +11,7 @@ use crate::reason::Reason;
 /// none of their files, unless `allowEmpty` is set.
 pub(super) fn refusal(state: &State<'_>, work: &MigrateWork, report: &MigrateReport) -> Option<(Reason, String)> {
     let result = report.result.as_deref()?;
-    let files = match &report.version {
+    let selected_files = match &report.version {
         // The pass's counts also include object keys that are in no version, such as `a//b`. Left-out entries do not
         // count as selected: one may be an unreadable directory, whose files the filter never saw.
         Some(version) => version.totals.files.max(result.account().source.saturating_sub(result.account().left_out)),
@@ -19,16 +19,16 @@ pub(super) fn refusal(state: &State<'_>, work: &MigrateWork, report: &MigrateRep
         None if work.pass.as_ref()?.follows.as_ref().is_some_and(Follows::is_partial) => return None,
         None => result.changes.at_source(),
     };
-    let selects_nothing = files == 0
+    let selects_nothing = selected_files == 0
         && !result.has_empty_sources
         && result.files.failed == 0
         && work.root.is_none()
         && matches!(work.task(), Task::Mirror { .. })
         && state.inputs.dataset?.spec.mounts.iter().any(has_given_patterns);
-    let copyable = if result.files.left_out > 0 { " that can be copied" } else { "" };
+    let copyable_clause = if result.files.left_out > 0 { " that can be copied" } else { "" };
     let message = format!(
-        "the filter selects none of the source's files{copyable}; correct --include and --exclude, or if that is \
-         intended, sync with --allow-empty"
+        "the filter selects none of the source's files{copyable_clause}; correct --include and --exclude, or if that \
+         is intended, sync with --allow-empty"
     );
     (selects_nothing && !state.action.mirror().allow_empty).then_some((Reason::SourceEmpty, message))
 }

@@ -56,15 +56,15 @@ pub(super) fn copy(state: &mut State<'_>, request: &Request<'_>, sources: &[Sour
     // Route the pass, preferring the sources that are known to be readable. It has a fallback if it reads a copy and
     // another source could take over.
     let prices = cheapest::prices(state, request.dataset, request.verify);
-    let readable = outage::readable(state, sources);
-    let best = |sources: &[Source]| cheapest::route(state, &prices, sources, request.target);
-    let routed = best(&readable).or_else(|_| best(sources));
-    let has_fallback = routed.as_ref().is_ok_and(|route| {
-        let others: Vec<Source> =
-            readable.iter().filter(|source| source.endpoints != route.source.endpoints).cloned().collect();
-        route.source.root.is_some() && route.relay.is_none() && best(&others).is_ok()
+    let readable_sources = outage::readable(state, sources);
+    let best_route = |sources: &[Source]| cheapest::route(state, &prices, sources, request.target);
+    let routing = best_route(&readable_sources).or_else(|_| best_route(sources));
+    let has_fallback = routing.as_ref().is_ok_and(|route| {
+        let other_sources: Vec<Source> =
+            readable_sources.iter().filter(|source| source.endpoints != route.source.endpoints).cloned().collect();
+        route.source.root.is_some() && route.relay.is_none() && best_route(&other_sources).is_ok()
     });
-    let route = match routed {
+    let route = match routing {
         Ok(route) => route,
         Err(no_route) => return wait_or_fail(state, request, no_route),
     };
@@ -86,10 +86,10 @@ pub(super) fn copy(state: &mut State<'_>, request: &Request<'_>, sources: &[Sour
         pass.probes.source &= !has_fallback;
         // Some storage classes have a retrieval fee, and only the listing of an estimate shows the objects' classes.
         let may_have_fees = spec.max_cost.is_some() && work.sources.iter().any(|source| source.uri.is_object_store());
-        let restores = spec.copy.restore_archived.is_some();
+        let restores_archived = spec.copy.restore_archived.is_some();
         let may_not_fit = state.size_is_unknown() && request.target.spec.capacity_bytes.is_some();
         pass.dry_run = !state.status.passes.estimated
-            && (spec.common.dry_run || is_priced || restores || may_have_fees || may_not_fit);
+            && (spec.common.dry_run || is_priced || restores_archived || may_have_fees || may_not_fit);
         if pass.dry_run {
             pass.samples = through::needs_sample(state, &prices, &route, request.target);
             if !spec.common.dry_run {
@@ -197,8 +197,11 @@ fn price(state: &mut State<'_>, prices: &Prices<'_>, request: &Request<'_>, rout
         plan.reasons.push(format!("not through {}, since a copy is read in place of the source", spec.through));
     }
     // An estimate is valid only for the same source and the same agent, because it depends on the agent's journal.
-    state.status.passes.estimated &=
-        state.status.plan.as_ref().is_none_or(|old| (&old.from_uri, &old.executor) == (&plan.from_uri, &plan.executor));
+    state.status.passes.estimated &= state
+        .status
+        .plan
+        .as_ref()
+        .is_none_or(|old_plan| (&old_plan.from_uri, &old_plan.executor) == (&plan.from_uri, &plan.executor));
     let estimate = if state.status.passes.estimated { state.status.changes } else { None };
     let traffic = measure(state, prices, request, route, estimate, &mut plan);
 
@@ -217,9 +220,9 @@ fn price(state: &mut State<'_>, prices: &Prices<'_>, request: &Request<'_>, rout
     }
     plan.suggestion = through::suggestion(state, prices, route, request.target, &traffic).unwrap_or_default();
     if estimate.is_some()
-        && let Some(estimated) = &state.status.plan
+        && let Some(estimated_plan) = &state.status.plan
     {
-        plan.stays_behind.clone_from(&estimated.stays_behind);
+        plan.stays_behind.clone_from(&estimated_plan.stays_behind);
     }
     // A price of 0 counts as priced too, because only an estimate shows how much must be read back from the target for
     // comparison.
@@ -266,8 +269,8 @@ fn finish_dry_run(
     if let Some((reason, why)) = refusal {
         message += &state.record_dry_run_refusal(reason, why);
     } else if let (Task::Mirror { .. }, Some(changes)) = (&request.task, &estimate) {
-        let failed = state.status.operation.report.as_ref().map_or(0, |report| report.failed);
-        message.extend(rules::plan_remarks(changes, failed).iter().map(|remark| format!("; {remark}")));
+        let failed_files = state.status.operation.report.as_ref().map_or(0, |report| report.failed);
+        message.extend(rules::plan_remarks(changes, failed_files).iter().map(|remark| format!("; {remark}")));
     }
     state.finish(OperationPhase::Complete, Reason::DryRun, &message)
 }
@@ -316,12 +319,15 @@ pub(super) fn estimated(state: &mut State<'_>, report: &MigrateReport) -> Next {
 /// updates counts as free.
 fn lacks_room(state: &State<'_>, Request { target, uri, .. }: &Request<'_>) -> Option<String> {
     let existing_copy = state.known.homes.iter().find(|copy| copy.is_in(target) && copy.uri == uri.to_string());
-    let used = target.allocated_bytes().saturating_sub(existing_copy.map_or(0, |copy| copy.bytes));
-    let available = target.spec.capacity_bytes?.saturating_sub(used);
+    let used_bytes = target.allocated_bytes().saturating_sub(existing_copy.map_or(0, |copy| copy.bytes));
+    let available_bytes = target.spec.capacity_bytes?.saturating_sub(used_bytes);
     let estimate = state.status.changes.filter(|_| state.status.passes.estimated && state.size_is_unknown());
-    let needed = state.total_bytes().max(estimate.map_or(0, |changes| changes.bytes));
-    (available < needed).then(|| {
-        format!("Storage {} has room for {available} bytes, but the dataset has {needed}", target.metadata.name)
+    let needed_bytes = state.total_bytes().max(estimate.map_or(0, |changes| changes.bytes));
+    (available_bytes < needed_bytes).then(|| {
+        format!(
+            "Storage {} has room for {available_bytes} bytes, but the dataset has {needed_bytes}",
+            target.metadata.name
+        )
     })
 }
 
@@ -480,24 +486,33 @@ fn proves_copies(uri: &Uri) -> bool {
 }
 
 /// A note for a sync's plan: how many bytes the store copies by itself, or how many it could copy with `--server-side`.
-fn server_side_note(is_asked: bool, request: &Request<'_>, route: &Route, traffic: &Traffic) -> Option<String> {
-    let inside = human_bytes(traffic.copied.bytes);
-    let through = human_bytes(traffic.written.bytes);
+fn server_side_note(
+    wants_server_side: bool,
+    request: &Request<'_>,
+    route: &Route,
+    traffic: &Traffic,
+) -> Option<String> {
+    let store_bytes = human_bytes(traffic.copied.bytes);
+    let agent_bytes = human_bytes(traffic.written.bytes);
     let has_checksums = proves_copies(&request.uri);
     let target = route::storage_endpoint(request.target, request.uri.clone());
     let is_one_store = route.relay.is_none() && route::server_side(&route.source, &target).is_some();
-    let why = match request.verify {
-        _ if !is_asked => {
-            return (is_one_store && has_checksums && traffic.written.bytes > 0).then(|| {
-                format!("source and target are in one store: with --server-side, it copies up to {through} by itself")
-            });
-        }
-        _ if traffic.copied.bytes > 0 => "",
-        MigrateVerify::ReadBack => ", since every byte is to be read back",
-        _ if is_one_store && !has_checksums => ", since this store has no checksums of whole objects",
-        _ => ", unless source and target are in one store and have the same keys",
+    if !wants_server_side {
+        let could_copy_inside = is_one_store && has_checksums && traffic.written.bytes > 0;
+        return could_copy_inside.then(|| {
+            format!("source and target are in one store: with --server-side, it copies up to {agent_bytes} by itself")
+        });
+    }
+    let why = if traffic.copied.bytes > 0 {
+        ""
+    } else if request.verify == MigrateVerify::ReadBack {
+        ", since every byte is to be read back"
+    } else if is_one_store && !has_checksums {
+        ", since this store has no checksums of whole objects"
+    } else {
+        ", unless source and target are in one store and have the same keys"
     };
-    Some(format!("{inside} copied inside the store, and {through} through the agent{why}"))
+    Some(format!("{store_bytes} copied inside the store, and {agent_bytes} through the agent{why}"))
 }
 
 /// Predicts the traffic of a pass that no agent has estimated: `payload` is either copied inside the store, or sent
@@ -510,7 +525,8 @@ pub(super) fn expected_traffic(
     allows_server_side: bool,
     plan: &mut MigratePlan,
 ) -> Traffic {
-    let inside = route::server_side(&route.source, &route::storage_endpoint(request.target, request.uri.clone()));
+    let store_can_copy =
+        route::server_side(&route.source, &route::storage_endpoint(request.target, request.uri.clone()));
     // A new copy must read each file whose digest is unknown. All digests are known only when the source is a copy's
     // own files, without set-aside ones.
     let is_plain_copy =
@@ -519,7 +535,7 @@ pub(super) fn expected_traffic(
 
     // `Some(true)`: the store can copy by itself. `Some(false)`: it can only if both ends turn out to have the same
     // keys.
-    match inside {
+    match store_can_copy {
         Some(true) if allows_server_side => {
             return Traffic { copied: Payload { requests: plan.files, ..payload }, ..Traffic::default() };
         }

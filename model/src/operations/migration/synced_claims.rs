@@ -54,8 +54,8 @@ pub(super) fn end(
     work: &MigrateWork,
     report: &MigrateReport,
 ) -> Result<(), String> {
-    let foreign = state.status.account.map_or(0, |account| account.foreign);
-    let keeps_all = state.action.sync().no_delete;
+    let foreign_files = state.status.account.map_or(0, |account| account.foreign);
+    let deletes_nothing = state.action.sync().no_delete;
     let is_sync = state.inputs.operation.spec.mode == MigrateMode::Sync;
     let claim = begin(state, cluster, work);
     if report.version.is_some() || !report.kept {
@@ -63,20 +63,20 @@ pub(super) fn end(
     }
     let Some(version) = &report.version else { return Ok(()) };
     claim.root = Some(version.root.clone());
-    claim.may_have_leftovers &= foreign > 0 && !keeps_all;
+    claim.may_have_leftovers &= foreign_files > 0 && !deletes_nothing;
     if !claim.may_have_leftovers {
         return Ok(());
     }
-    let doubt = format!(
+    let leftover_warning = format!(
         "{} has {} that the source lacks, and that a sync may have written before the agent of {cluster} was restarted",
         work.target.uri,
-        count(foreign, "file", "files")
+        count(foreign_files, "file", "files")
     );
     if is_sync {
         return Err(format!(
-            "{doubt}: sync with --delete-foreign to remove such files, or with --no-delete to keep them"
+            "{leftover_warning}: sync with --delete-foreign to remove such files, or with --no-delete to keep them"
         ));
     }
-    state.note(doubt);
+    state.note(leftover_warning);
     Ok(())
 }

@@ -15,13 +15,13 @@ pub(super) fn counted_plan(target: &TargetStatus) -> Option<&MigratePlan> {
 /// Adds up the plans of all targets into one. Its cost is unknown if that of any counted target is.
 pub(super) fn plan(state: &State<'_>, targets: &[TargetStatus]) -> MigratePlan {
     let plans = || targets.iter().filter_map(counted_plan);
-    let joined = |field: fn(&MigratePlan) -> &String| distinct(plans().map(field)).join(",");
+    let join_distinct = |field: fn(&MigratePlan) -> &String| distinct(plans().map(field)).join(",");
     let legs: Vec<_> = plans().flat_map(|plan| plan.legs.clone()).collect();
     let forecast = bandwidth::forecast(state.inputs.links, state.inputs.clusters, &legs);
     MigratePlan {
         route: "fan-out".to_owned(),
-        to_uri: joined(|plan| &plan.to_uri),
-        to_cluster: joined(|plan| &plan.to_cluster),
+        to_uri: join_distinct(|plan| &plan.to_uri),
+        to_cluster: join_distinct(|plan| &plan.to_cluster),
         bytes: plans().map(|plan| plan.bytes).sum(),
         files: plans().map(|plan| plan.files).sum(),
         seconds: forecast.seconds,
@@ -60,11 +60,16 @@ pub(super) fn progress(targets: &[TargetStatus]) -> Progress {
 pub(super) fn message<'a>(targets: impl IntoIterator<Item = &'a TargetStatus>) -> String {
     let line = |target: &TargetStatus| {
         let TargetStatus { storage, phase, reason, message, .. } = target;
-        match &target.after {
-            _ if has_failed(target) => format!("{storage}: {}: {reason}: {message}", phase.as_str()),
-            Some(after) if target.operation.is_none() => format!("{storage}: waits for the copy in {after}"),
-            _ if message.is_empty() => format!("{storage}: {}", phase.as_str()),
-            _ => format!("{storage}: {message}"),
+        if has_failed(target) {
+            format!("{storage}: {}: {reason}: {message}", phase.as_str())
+        } else if let Some(upstream) = &target.after
+            && target.operation.is_none()
+        {
+            format!("{storage}: waits for the copy in {upstream}")
+        } else if message.is_empty() {
+            format!("{storage}: {}", phase.as_str())
+        } else {
+            format!("{storage}: {message}")
         }
     };
     targets.into_iter().map(line).collect::<Vec<_>>().join(" | ")

@@ -45,37 +45,37 @@ pub(super) fn arrange(state: &State<'_>, prices: &Prices<'_>, dataset: &Dataset,
         None => route::sources(dataset, storages),
     };
 
-    // `unplaced` has the unstarted targets with their best price so far. `placed` has the targets that others may read.
-    let mut unplaced = Vec::<(&mut TargetStatus, &Storage, Option<Rate>)>::new();
-    let mut placed = Vec::new();
+    // Each unplaced target has its best price so far. The placed Storages hold the copies that others may read.
+    let mut unplaced_targets = Vec::<(&mut TargetStatus, &Storage, Option<Rate>)>::new();
+    let mut placed_storages = Vec::new();
     for target in targets.iter_mut().filter(|target| !has_failed(target)) {
         match storages.get(&target.storage) {
             Some(storage) if is_unstarted(target) => {
-                let direct = cheapest::route(state, prices, &sources, storage).ok();
+                let direct_route = cheapest::route(state, prices, &sources, storage).ok();
                 target.after = None;
-                unplaced.push((target, storage, direct.map(|route| prices.rate(&route, storage))));
+                unplaced_targets.push((target, storage, direct_route.map(|route| prices.rate(&route, storage))));
             }
-            storage => placed.extend(storage.map(|storage| (target.phase.is_final(), storage))),
+            storage => placed_storages.extend(storage.map(|storage| (target.phase.is_final(), storage))),
         }
     }
     // Among equally cheap copies, prefer a complete one, because nothing has to wait for it.
-    placed.sort_by_key(|(is_complete, _)| !is_complete);
+    placed_storages.sort_by_key(|(is_complete, _)| !is_complete);
     loop {
         // Let each unplaced target read a newly placed one if that is cheaper.
-        for (_, from) in placed.drain(..) {
-            for (target, storage, rate) in &mut unplaced {
-                if let Some((_, onward)) = cheapest::onward(state, prices, from, storage)
-                    && rate.is_none_or(|rate| prices.saves(rate, onward))
+        for (_, upstream) in placed_storages.drain(..) {
+            for (target, storage, rate) in &mut unplaced_targets {
+                if let Some((_, onward_rate)) = cheapest::onward(state, prices, upstream, storage)
+                    && rate.is_none_or(|rate| prices.saves(rate, onward_rate))
                 {
-                    target.after = Some(from.metadata.name.clone());
-                    *rate = Some(onward);
+                    target.after = Some(upstream.metadata.name.clone());
+                    *rate = Some(onward_rate);
                 }
             }
         }
         // Place one more target. Those with a recent copy go first, because they need the fewest bytes. At equal prices
         // a bucket goes first, because only a bucket passes on the attributes of objects.
         let rank = |index: usize| {
-            let (target, storage, rate) = &unplaced[index];
+            let (target, storage, rate) = &unplaced_targets[index];
             let version = existing(state, &target.storage).and_then(|copy| state.known.version_of(&copy.root));
             // Break ties by age: the oldest copy was read from the sources, so its agent knows which source files it
             // already has.
@@ -83,13 +83,14 @@ pub(super) fn arrange(state: &State<'_>, prices: &Prices<'_>, dataset: &Dataset,
             let is_bucket = sites::endpoint_of(storage).is_some_and(|endpoint| endpoint.uri.is_object_store());
             (rate.is_none(), std::cmp::Reverse(version.map(|version| version.number)), *rate, !is_bucket, age)
         };
-        let Some(next) = (0..unplaced.len()).reduce(|best, index| if rank(index) < rank(best) { index } else { best })
+        let Some(best_index) =
+            (0..unplaced_targets.len()).reduce(|best, index| if rank(index) < rank(best) { index } else { best })
         else {
             return;
         };
-        let (_, storage, rate) = unplaced.remove(next);
+        let (_, storage, rate) = unplaced_targets.remove(best_index);
         if rate.is_some() {
-            placed.push((false, storage));
+            placed_storages.push((false, storage));
         }
     }
 }
@@ -97,13 +98,13 @@ pub(super) fn arrange(state: &State<'_>, prices: &Prices<'_>, dataset: &Dataset,
 /// Estimates the plan and changes of a target that will read another target's copy, which does not exist yet. Returns
 /// `None` if the target reads no such copy or has no route.
 ///
-/// `first` is the Storage at the head of the chain of copies, and `estimate` is the status of its dry run.
+/// `head_storage` is the Storage at the head of the chain of copies, and `estimate` is the status of its dry run.
 pub(super) fn plan_onward(
     state: &State<'_>,
     prices: &Prices<'_>,
     dataset: &Dataset,
     target: &TargetStatus,
-    (first, estimate): (&str, &DataMigrateStatus),
+    (head_storage, estimate): (&str, &DataMigrateStatus),
 ) -> Option<(MigratePlan, Option<Changes>)> {
     let storages = state.inputs.storages;
     let spec = &state.inputs.operation.spec;
@@ -118,16 +119,18 @@ pub(super) fn plan_onward(
     };
     let mut plan = start::plan(&request, &route);
 
-    // A target that has the same version as `first` needs the same changes. Otherwise assume that all files are copied.
-    let root = |storage| existing(state, storage).map(|copy| &copy.root);
-    let is_alike = |changes: &Changes| {
-        root(first) == root(&target.storage) && (root(first).is_some() || changes.compared + changes.unchanged == 0)
+    // A target that has the same version as the head needs the same changes. Otherwise assume that all files are
+    // copied.
+    let root_in = |storage| existing(state, storage).map(|copy| &copy.root);
+    let applies_to_target = |changes: &Changes| {
+        root_in(head_storage) == root_in(&target.storage)
+            && (root_in(head_storage).is_some() || changes.compared + changes.unchanged == 0)
     };
-    let changes = estimate.changes.filter(is_alike);
+    let changes = estimate.changes.filter(applies_to_target);
     let upstream_traffic = changes.and(estimate.passes.traffic.clone()).unwrap_or_default();
     (plan.bytes, plan.files) = changes
         .map_or((state.total_bytes(), state.total_files()), |changes| (changes.bytes, changes.added + changes.changed));
-    if changes.is_none() && root(&target.storage).is_some() {
+    if changes.is_none() && root_in(&target.storage).is_some() {
         plan.reasons.push(start::UPPER_BOUND.to_owned());
     }
 

@@ -36,7 +36,7 @@ impl<'a> Observations<'a> {
         let Some(dataset) = inputs.dataset else { return Self::default() };
         let watchers =
             Watchers { dataset, known: dataset_status, storages: inputs.storages, clusters: inputs.clusters };
-        let report = |cluster: &str, work: &WatchWork| {
+        let report_of = |cluster: &str, work: &WatchWork| {
             inputs
                 .watches
                 .iter()
@@ -44,24 +44,28 @@ impl<'a> Observations<'a> {
                 .map(|watch| watch.report)
         };
         let polls = watchers.polls(inputs.operation, &state.status);
-        let hashes: Option<String> = polls.and_then(|polls| {
-            polls.iter().map(|(cluster, work)| report(cluster, work)?.fingerprint.as_deref()).collect()
+        let poll_fingerprints: Option<String> = polls.and_then(|polls| {
+            polls.iter().map(|(cluster, work)| report_of(cluster, work)?.fingerprint.as_deref()).collect()
         });
         let mirrors = watchers.mirrors(inputs.operation, &state.status);
-        let agents = mirrors.iter().flatten().map(|mirror| mirror.executor).chain(&dataset_status.source_cluster);
-        let not_ready = agents
+        let agent_clusters =
+            mirrors.iter().flatten().map(|mirror| mirror.executor).chain(&dataset_status.source_cluster);
+        let unready_statuses = agent_clusters
             .map(|name| inputs.clusters.get(name).and_then(|cluster| cluster.status.as_ref()))
             .filter(|status| status.is_none_or(|status| status.state != ClusterState::Ready));
-        let silent_since = not_ready.map(|status| status.and_then(|status| status.last_seen).unwrap_or_default()).min();
+        let silent_since =
+            unready_statuses.map(|status| status.and_then(|status| status.last_seen).unwrap_or_default()).min();
         let is_current = |mirror: &Mirror<'_>| {
             dataset_status.is_current(mirror.copy) && Hold::of(mirror.copy).is_none() && !mirror.storage.spec.draining
         };
-        let folders = watchers.folders();
+        let folder_watch = watchers.folders();
         Self {
-            has_folders: folders.is_some(),
-            has_only_folders: folders.as_ref().is_some_and(|(_, work)| work.sources.len() == dataset.sources().len()),
-            folders: folders.and_then(|(cluster, work)| report(&cluster, &work)),
-            fingerprint: hashes.map(|hashes| short_hash(&hashes, 32)),
+            has_folders: folder_watch.is_some(),
+            has_only_folders: folder_watch
+                .as_ref()
+                .is_some_and(|(_, work)| work.sources.len() == dataset.sources().len()),
+            folders: folder_watch.and_then(|(cluster, work)| report_of(&cluster, &work)),
+            fingerprint: poll_fingerprints.map(|poll_fingerprints| short_hash(&poll_fingerprints, 32)),
             silent_since,
             is_in_order: silent_since.is_none()
                 && dataset_status.rollback.is_none()

@@ -71,30 +71,34 @@ pub(crate) fn ended(state: &mut State<'_>, work: &MigrateWork, report: &MigrateR
         return Next::Continue;
     };
     let source = &cutover.source.mount_point;
-    let problem = rescan::problem(&state.known, inputs.clusters);
+    let scan_problem = rescan::problem(&state.known, inputs.clusters);
     // A source whose scan has stopped at an unsupported entry still exists. That entry is itself a change since the
     // cutover, and may hide further changes.
-    let has_odd_entry = problem.as_ref().is_some_and(|why| why.contains(SKIPPING_ADVICE));
-    let unlisted = problem.map(|why| {
+    let has_unsupported_entry = scan_problem.as_ref().is_some_and(|why| why.contains(SKIPPING_ADVICE));
+    let listing_warning = scan_problem.map(|why| {
         let time = rescan::version_time(&state.known);
         format!("; warning: changes in {source} since {time} could not be counted, because it cannot be listed ({why})")
     });
-    state.status.passes.remark = unlisted.or_else(|| uncounted(state, source)).unwrap_or_default();
+    state.status.passes.remark = listing_warning.or_else(|| uncounted(state, source)).unwrap_or_default();
 
     // Describe the changes. If there are none, the undo goes on.
-    let odd_entry = || format!("at least one entry was added that no version can hold{}", state.status.passes.remark);
-    let odd_entry = (has_odd_entry && !state.action.cutover().abandon_changes).then(odd_entry);
-    let Some(what) = odd_entry.or_else(|| describe(state, cutover, work, result)) else { return Next::Continue };
+    let describe_unsupported_entry =
+        || format!("at least one entry was added that no version can hold{}", state.status.passes.remark);
+    let unsupported_change =
+        (has_unsupported_entry && !state.action.cutover().abandon_changes).then(describe_unsupported_entry);
+    let Some(changes_text) = unsupported_change.or_else(|| describe(state, cutover, work, result)) else {
+        return Next::Continue;
+    };
     if state.action.cutover().abandon_changes {
         state.status.passes.remark += &format!(
-            "; the changes in {source} since the cutover were not copied back ({what}): the next sync there overwrites \
-             the files that both have, and new files stay for the next cutover"
+            "; the changes in {source} since the cutover were not copied back ({changes_text}): the next sync there \
+             overwrites the files that both have, and new files stay for the next cutover"
         );
         return Next::Continue;
     }
     let why = format!(
-        "going back would abandon the changes in {source} since the cutover ({what}); to keep them, first sync the \
-         dataset to a Storage at the old source with --path / --delete-foreign; to go back without them, add \
+        "going back would abandon the changes in {source} since the cutover ({changes_text}); to keep them, first sync \
+         the dataset to a Storage at the old source with --path / --delete-foreign; to go back without them, add \
          --abandon-changes"
     );
     if inputs.operation.spec.common.dry_run {
@@ -119,19 +123,20 @@ fn uncounted(state: &State<'_>, source: &str) -> Option<String> {
 /// Returns `None` if there are none, or if the pass compared no versions.
 fn describe(state: &mut State<'_>, cutover: &Cutover, work: &MigrateWork, result: &PassResult) -> Option<String> {
     work.pass.as_ref()?.compared_versions.as_ref()?;
-    let current = state.known.current_version()?.clone();
+    let current_version = state.known.current_version()?.clone();
     let is_synced_back = |copy: &DatasetCopy| {
-        matches!(&work.sources[..], [only] if only.place(&copy.cluster) == copy.place())
-            && copy.is_ready_with(&current.root)
+        matches!(&work.sources[..], [only_source] if only_source.place(&copy.cluster) == copy.place())
+            && copy.is_ready_with(&current_version.root)
     };
     if state.known.homes.iter().any(is_synced_back) {
         // The user has synced the changes back to the old source. Without `deleteForeign`, that sync has left the files
         // there that were deleted from the new source.
-        let deleted = result.changes.at_source().saturating_sub(current.files);
-        return (deleted > 0).then(|| format!("{deleted} removed, which the old source still has"));
+        let deleted_files = result.changes.at_source().saturating_sub(current_version.files);
+        return (deleted_files > 0).then(|| format!("{deleted_files} removed, which the old source still has"));
     }
-    let before = cut_over_root(state, cutover).and_then(|root| state.known.version_of(root));
-    let has_rewrites = before.is_some_and(|before| before.rewrites != current.rewrites);
+    let cutover_version = cut_over_root(state, cutover).and_then(|root| state.known.version_of(root));
+    let has_rewrites =
+        cutover_version.is_some_and(|cutover_version| cutover_version.rewrites != current_version.rewrites);
     match result.version_changes.as_deref() {
         Some((changes, files)) if !changes.is_empty() => {
             state.status.changes = Some(*changes);
@@ -141,6 +146,9 @@ fn describe(state: &mut State<'_>, cutover: &Cutover, work: &MigrateWork, result
         }
         Some(_) if !has_rewrites => None,
         // The agent is of an earlier release, or the manifests cannot show the change.
-        _ => Some(format!("they have led to version {}, which has {} files", current.number, current.files)),
+        _ => Some(format!(
+            "they have led to version {}, which has {} files",
+            current_version.number, current_version.files
+        )),
     }
 }

@@ -26,10 +26,38 @@ use crate::uri::Uri;
 pub(crate) fn verify(state: &mut State<'_>, dataset: &Dataset, repair: bool) -> Next {
     let operation = state.inputs.operation;
 
-    // Select the copies by the operation's Storage and path.
-    let path = operation.spec.to.storage.as_ref().map_or("", |to| to.path.trim_matches('/'));
+    let mut selected_copies = select_copies(state, dataset);
+    // The selected copies are clones, so each copy that is taken over is also written back to the dataset's status.
+    if preconditions::takes_over(state) {
+        for dataset_copy in selected_copies.iter_mut().filter(|dataset_copy| Hold::of(dataset_copy).is_some()) {
+            claims::take_over(dataset_copy, state.inputs.now);
+            for stored_copy in state.known.homes.iter_mut().filter(|stored_copy| stored_copy.id() == dataset_copy.id())
+            {
+                stored_copy.clone_from(dataset_copy);
+            }
+        }
+        state.status.passes.took_over = true;
+    }
+    if selected_copies.is_empty() {
+        let place = operation.target().map_or("any Storage".to_owned(), |name| format!("Storage {name}"));
+        return state.fail(Reason::NoCopy, &format!("the dataset has no copy in {place}"));
+    }
+    // `check` returns immediately for a copy that is done, so each reconcile gets as far as the first unfinished copy.
+    for dataset_copy in &selected_copies {
+        if let Err(next) = check(state, dataset, dataset_copy, MigrateVerify::ReadBack, repair) {
+            return next;
+        }
+    }
+
+    finish_verification(state, dataset, &selected_copies, repair)
+}
+
+/// The copies to verify: those that match the operation's Storage and path.
+fn select_copies(state: &State<'_>, dataset: &Dataset) -> Vec<DatasetCopy> {
+    let operation = state.inputs.operation;
+    let path = operation.spec.to.storage.as_ref().map_or("", |storage_target| storage_target.path.trim_matches('/'));
     let named_copy = named_copy(state, dataset);
-    let is_chosen = |dataset_copy: &&DatasetCopy| {
+    let is_selected = |dataset_copy: &&DatasetCopy| {
         let is_in_storage = state.storage().is_none_or(|storage| dataset_copy.is_in(storage));
         let is_named = match &named_copy {
             Some(uri) => dataset_copy.uri == *uri,
@@ -46,56 +74,44 @@ pub(crate) fn verify(state: &mut State<'_>, dataset: &Dataset, repair: bool) -> 
             && !has_moved_on
             && (!dataset_copy.keeping.is_former_source || operation.target().is_some())
     };
-    let mut homes: Vec<DatasetCopy> = state.known.homes.iter().filter(is_chosen).cloned().collect();
-    // `homes` holds clones, so each copy that is taken over is also written back to the dataset's status.
-    if preconditions::takes_over(state) {
-        for dataset_copy in homes.iter_mut().filter(|dataset_copy| Hold::of(dataset_copy).is_some()) {
-            claims::take_over(dataset_copy, state.inputs.now);
-            for stored in state.known.homes.iter_mut().filter(|stored| stored.id() == dataset_copy.id()) {
-                stored.clone_from(dataset_copy);
-            }
-        }
-        state.status.passes.took_over = true;
-    }
-    if homes.is_empty() {
-        let place = operation.target().map_or("any Storage".to_owned(), |name| format!("Storage {name}"));
-        return state.fail(Reason::NoCopy, &format!("the dataset has no copy in {place}"));
-    }
-    // `check` returns immediately for a copy that is done, so each reconcile gets as far as the first unfinished copy.
-    for dataset_copy in &homes {
-        if let Err(next) = check(state, dataset, dataset_copy, MigrateVerify::ReadBack, repair) {
-            return next;
-        }
-    }
+    state.known.homes.iter().filter(is_selected).cloned().collect()
+}
 
-    // All copies are done. Describe them, the damaged ones first.
-    let copies = &state.status.copies;
-    let mut faults_first: Vec<&CheckedCopy> = copies.iter().collect();
+/// Ends a verification whose copies are all checked. Its message describes each of them, the damaged ones first.
+fn finish_verification(
+    state: &mut State<'_>,
+    dataset: &Dataset,
+    selected_copies: &[DatasetCopy],
+    repair: bool,
+) -> Next {
+    let checked_copies = &state.status.copies;
+    let mut faults_first: Vec<&CheckedCopy> = checked_copies.iter().collect();
     faults_first.sort_by_key(|copy| (copy.result == CheckResult::Intact, copy.result == CheckResult::NotChecked));
     // After a cutover, programs write to the mirror, so its differences need not be damage, and no repair touches them.
     let is_changed_source = |copy: &CheckedCopy| {
         let is_source = |dataset_copy: &DatasetCopy| {
             dataset_copy.uri == copy.uri && dataset_copy.storage == copy.storage && dataset.has_source_in(dataset_copy)
         };
-        copy.result == CheckResult::Damaged && homes.iter().any(is_source)
+        copy.result == CheckResult::Damaged && selected_copies.iter().any(is_source)
     };
-    let line = |copy: &CheckedCopy| {
+    let describe_result = |copy: &CheckedCopy| {
         if is_changed_source(copy) { describe_source(copy, dataset) } else { describe(state, copy) }
     };
-    let mut message = faults_first.into_iter().map(line).collect::<Vec<_>>().join("; ");
+    let mut message = faults_first.into_iter().map(describe_result).collect::<Vec<_>>().join("; ");
     let losses: Vec<String> =
-        homes.iter().filter_map(|dataset_copy| describe_loss(state, dataset, dataset_copy)).collect();
+        selected_copies.iter().filter_map(|dataset_copy| describe_loss(state, dataset, dataset_copy)).collect();
     message.extend(losses.iter().map(|loss| format!("; {loss}")));
-    state.status.operation.notes = homes
+    state.status.operation.notes = selected_copies
         .iter()
         .flat_map(|dataset_copy| [describe_lack(dataset_copy), describe_unchecked(dataset_copy)])
         .flatten()
         .collect();
-    let has_result = |result| copies.iter().any(|copy| copy.result == result);
+    let has_result = |result| checked_copies.iter().any(|copy| copy.result == result);
     // The worst finding decides the result: damage, then lost files of kept versions, then copies that were not
     // checked.
     if has_result(CheckResult::Damaged) {
-        let is_damaged = copies.iter().any(|copy| copy.result == CheckResult::Damaged && !is_changed_source(copy));
+        let is_damaged =
+            checked_copies.iter().any(|copy| copy.result == CheckResult::Damaged && !is_changed_source(copy));
         if is_damaged && !repair {
             message += "; run again with --repair";
         }
@@ -193,58 +209,60 @@ pub(crate) fn check(
     verify: MigrateVerify,
     repair: bool,
 ) -> Result<CheckedCopy, Next> {
-    let private = private_stores::found(state);
+    let private_ends = private_stores::found(state);
     let inputs = state.inputs;
 
     // Find or add the copy's entry in the status.
-    let copies = &mut state.status.copies;
-    let index = copies
+    let checked_copies = &mut state.status.copies;
+    let index = checked_copies
         .iter()
-        .position(|copy| copy.uri == dataset_copy.uri && copy.storage == dataset_copy.storage)
+        .position(|checked_copy| checked_copy.uri == dataset_copy.uri && checked_copy.storage == dataset_copy.storage)
         .unwrap_or_else(|| {
-            copies.push(CheckedCopy {
+            checked_copies.push(CheckedCopy {
                 storage: dataset_copy.storage.clone(),
                 uri: dataset_copy.uri.clone(),
                 ..CheckedCopy::default()
             });
-            copies.len() - 1
+            checked_copies.len() - 1
         });
-    let is_last = index + 1 == copies.len();
-    let copy = &mut copies[index];
+    let is_last = index + 1 == checked_copies.len();
+    let checked_copy = &mut checked_copies[index];
     let Some((target, uri)) = inputs.storages.get(&dataset_copy.storage).zip(Uri::parse(&dataset_copy.uri).ok()) else {
-        return Ok(copy.clone());
+        return Ok(checked_copy.clone());
     };
 
     // Route a check if the copy has no result yet, or a repair if it is damaged. Otherwise the result is final.
-    let route = match copy.result {
-        CheckResult::NotChecked if is_last && copy.report.is_none() && copy.message.is_none() => {
+    let route = match checked_copy.result {
+        CheckResult::NotChecked if is_last && checked_copy.report.is_none() && checked_copy.message.is_none() => {
             reader(&inputs, dataset_copy)
         }
         CheckResult::Damaged if is_last && repair => {
-            repair_route(&inputs, dataset, dataset_copy, target, &copy.repaired_from, private)
+            repair_route(&inputs, dataset, dataset_copy, target, &checked_copy.repaired_from, private_ends)
         }
-        _ => return Ok(copy.clone()),
+        _ => return Ok(checked_copy.clone()),
     };
     let route = match route {
         Ok(route) => route,
         Err(why) => {
-            copy.message.get_or_insert(why);
-            return Ok(copy.clone());
+            checked_copy.message.get_or_insert(why);
+            return Ok(checked_copy.clone());
         }
     };
 
     // Price the pass, and refuse it if it exceeds `maxCost`.
     let request = Request { dataset, target, uri, task: Task::Check, verify };
-    let damaged = copy.report.as_ref().map_or(0, |report| report.failed);
+    let damaged_files = checked_copy.report.as_ref().map_or(0, |report| report.failed);
     let prices = cheapest::prices(state, dataset, verify);
     let mut plan = start::plan(&request, &route);
     let traffic = if route.source.endpoints.is_empty() && verify == MigrateVerify::ReadBack {
         Traffic { compared: Payload::of_totals(dataset_copy.bytes, dataset_copy.files), ..Traffic::default() }
     } else {
         // The report has no file sizes, so each damaged file is assumed to have the average size.
-        let repaired =
-            Payload::of_totals((dataset_copy.bytes / dataset_copy.files.max(1)).saturating_mul(damaged), damaged);
-        prices.through_agent(&route, repaired, repaired)
+        let repair_payload = Payload::of_totals(
+            (dataset_copy.bytes / dataset_copy.files.max(1)).saturating_mul(damaged_files),
+            damaged_files,
+        );
+        prices.through_agent(&route, repair_payload, repair_payload)
     };
     prices.fill(&mut plan, &route, target, &traffic, dataset_copy.files);
     if let Some(why) = budget::over_limit(state.status.plan.insert(plan), inputs.operation.spec.max_cost) {
@@ -253,9 +271,9 @@ pub(crate) fn check(
 
     // Assign the pass. A plain verification also checks the earlier versions that the copy keeps.
     let mut work = MigrateWork { root: Some(dataset_copy.root.clone()), ..start::work(state, &request, &route) };
-    let reads_kept =
+    let checks_kept_versions =
         inputs.operation.spec.mode == MigrateMode::Verify && work.sources.is_empty() && !dataset_copy.kept.is_empty();
-    if reads_kept && let Some(pass) = &mut work.pass {
+    if checks_kept_versions && let Some(pass) = &mut work.pass {
         pass.keep = kept::area(dataset_copy, target).map(|area| Keep { area, roots: dataset_copy.kept.clone() });
     }
     Err(start::assign(state, &route, work))
@@ -285,8 +303,8 @@ fn reader(inputs: &Inputs<'_>, copy: &DatasetCopy) -> Result<Route, String> {
     })
 }
 
-/// Chooses the next source for repairing `copy`, skipping those in `tried`, and returns its route or the reason why
-/// there is none.
+/// Chooses the next source for repairing `copy`, skipping those in `tried_sources`, and returns its route or the reason
+/// why there is none.
 ///
 /// A copy of any version may supply a file, because each file is checked by its digest.
 fn repair_route(
@@ -294,8 +312,8 @@ fn repair_route(
     dataset: &Dataset,
     copy: &DatasetCopy,
     target: &Storage,
-    tried: &[String],
-    private: Ends,
+    tried_sources: &[String],
+    private_ends: Ends,
 ) -> Result<Route, String> {
     if let Some(hold) = Hold::of(copy) {
         return Err(hold.into_message());
@@ -313,9 +331,10 @@ fn repair_route(
     }
 
     // The candidates are the other copies, then the dataset's own sources.
-    let homes = dataset.status.iter().flat_map(|status| &status.homes);
-    let others = homes.filter(|other| *other != copy && other.state != CopyState::Removing);
-    let mut sources: Vec<Source> = others.filter_map(|other| route::copy_source(other, inputs.storages)).collect();
+    let copies = dataset.status.iter().flat_map(|status| &status.homes);
+    let other_copies = copies.filter(|other| *other != copy && other.state != CopyState::Removing);
+    let mut sources: Vec<Source> =
+        other_copies.filter_map(|other| route::copy_source(other, inputs.storages)).collect();
     if inputs.operation.spec.action().replaces_lost_source() && copy.kept.contains(&copy.root) {
         // An interrupted pass has set aside the files that it replaced, so the mirror itself can supply them.
         sources.extend(route::version_source(copy, inputs.storages, &copy.root));
@@ -325,57 +344,58 @@ fn repair_route(
         route::prefer_objects(&mut sources, &uri);
     }
     sources.retain(|source| {
-        !source.has_outage && !tried.contains(&name(&source.endpoints, source.cluster.as_deref().unwrap_or_default()))
+        !source.has_outage
+            && !tried_sources.contains(&name(&source.endpoints, source.cluster.as_deref().unwrap_or_default()))
     });
     let route = sources
         .chunks(1)
-        .find_map(|source| route::choose_around(private, source, target, inputs.clusters, inputs.scope()).ok());
+        .find_map(|source| route::choose_around(private_ends, source, target, inputs.clusters, inputs.scope()).ok());
     route.ok_or_else(|| "no other copy or source that can be reached has these files in this version".to_owned())
 }
 
 /// Records the result of a check or repair pass, in the operation's status and in the dataset's record of the copy.
 pub(crate) fn ended(state: &mut State<'_>, work: &MigrateWork, report: &MigrateReport) -> Next {
-    let source_lost = state.action.replaces_lost_source();
-    if source_lost && let Some(result) = &report.result {
+    let replaces_lost_source = state.action.replaces_lost_source();
+    if replaces_lost_source && let Some(result) = &report.result {
         state.status.excluded = Some([&result.foreign[..], &result.different].concat());
     }
-    let Some(copy) = state.status.copies.last_mut() else { return Next::Continue };
+    let Some(checked_copy) = state.status.copies.last_mut() else { return Next::Continue };
     if !work.sources.is_empty()
         && let Some(plan) = &state.status.plan
     {
-        copy.repaired_from.push(name(&work.sources, &plan.from_cluster));
+        checked_copy.repaired_from.push(name(&work.sources, &plan.from_cluster));
     }
-    let Some(files) = report.result.as_ref().map(|result| &result.files) else {
+    let Some(file_summary) = report.result.as_ref().map(|result| &result.files) else {
         let (reason, message) = failure(report);
-        copy.message = Some(format!("{reason}: {message}"));
+        checked_copy.message = Some(format!("{reason}: {message}"));
         return Next::Continue;
     };
-    copy.repaired += files.count(FileReason::Repaired);
-    copy.report = files.clone().non_empty();
-    copy.message = None;
-    copy.result = match files.failed {
+    checked_copy.repaired += file_summary.count(FileReason::Repaired);
+    checked_copy.report = file_summary.clone().non_empty();
+    checked_copy.message = None;
+    checked_copy.result = match file_summary.failed {
         0 => CheckResult::Intact,
         // Archived files cannot be read, so they count as neither intact nor damaged.
-        failed if failed == files.count(FileReason::Archived) => CheckResult::NotChecked,
+        failed if failed == file_summary.count(FileReason::Archived) => CheckResult::NotChecked,
         _ => CheckResult::Damaged,
     };
 
     // Update the dataset's record of the copy, if it still has the version that was checked.
     let is_checked = |dataset_copy: &&mut DatasetCopy| {
         (&dataset_copy.uri, &dataset_copy.storage, Some(&dataset_copy.root))
-            == (&copy.uri, &copy.storage, work.root.as_ref())
-            && (matches!(dataset_copy.state, CopyState::Ready | CopyState::Damaged) || source_lost)
+            == (&checked_copy.uri, &checked_copy.storage, work.root.as_ref())
+            && (matches!(dataset_copy.state, CopyState::Ready | CopyState::Damaged) || replaces_lost_source)
     };
     if let Some(dataset_copy) = state.known.homes.iter_mut().find(is_checked) {
-        let checked =
+        let checked_versions =
             report.result.iter().flat_map(|result| &result.inventory).flat_map(|inventory| &inventory.versions);
-        for (root, missing) in checked.filter(|(root, _)| dataset_copy.kept.contains(root)) {
-            match missing {
+        for (root, missing_file) in checked_versions.filter(|(root, _)| dataset_copy.kept.contains(root)) {
+            match missing_file {
                 Some(path) => dataset_copy.keeping.damaged.insert(root.clone(), path.clone()),
                 None => dataset_copy.keeping.damaged.remove(root),
             };
         }
-        match (copy.result, work.verify) {
+        match (checked_copy.result, work.verify) {
             (CheckResult::Intact, MigrateVerify::ReadBack) => {
                 copy_state::found_intact(dataset_copy, state.inputs.now);
                 if dataset_copy.kept.is_empty() || work.keep().is_some() {

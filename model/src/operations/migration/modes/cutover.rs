@@ -67,9 +67,10 @@ pub(crate) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
         return await_scan(state);
     }
     // Fail early if the switch would break a running mount.
+    let no_foreign_paths = &[];
     if let Some(storage) = state.storage()
         && let Ok(uri) = location::target_uri(state.inputs.operation, dataset, storage)
-        && let Err(next) = check_mounts(state, dataset, &switched(state, dataset, storage, &uri, &[]))
+        && let Err(next) = check_mounts(state, dataset, &switched(state, dataset, storage, &uri, no_foreign_paths))
     {
         return next;
     }
@@ -86,9 +87,9 @@ pub(crate) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
 /// Fails the operation if a running mount or pod volume would stop working once the dataset has `status`.
 pub(crate) fn check_mounts(state: &mut State<'_>, dataset: &Dataset, status: &DatasetStatus) -> Result<(), Next> {
     let inputs = state.inputs;
-    let after = Dataset { status: Some(status.clone()), ..dataset.clone() };
+    let switched_dataset = Dataset { status: Some(status.clone()), ..dataset.clone() };
     for mount in inputs.mounts {
-        if let Some(why) = hold::breakage(mount, dataset, &after, inputs.clusters, inputs.storages) {
+        if let Some(why) = hold::breakage(mount, dataset, &switched_dataset, inputs.clusters, inputs.storages) {
             let directory = &mount.spec.directory;
             let cluster = &mount.spec.cluster;
             let message = format!("the mount at {directory} in cluster {cluster} would stop working: {why}");
@@ -96,7 +97,8 @@ pub(crate) fn check_mounts(state: &mut State<'_>, dataset: &Dataset, status: &Da
         }
     }
     for cluster in inputs.volumes {
-        if let Some(why) = hold::volume_breakage(cluster, dataset, &after, inputs.clusters, inputs.storages) {
+        if let Some(why) = hold::volume_breakage(cluster, dataset, &switched_dataset, inputs.clusters, inputs.storages)
+        {
             return Err(state.fail(
                 Reason::BreaksMount,
                 &format!("the pod volumes in cluster {cluster} would stop working: {why}"),
@@ -136,7 +138,7 @@ fn hold_writers(state: &mut State<'_>, dataset: &Dataset) -> Result<(), Next> {
     if !hold::is_needed(dataset, state.inputs.mounts) {
         return Ok(());
     }
-    let writers = match own_hold(state) {
+    let awaited_writers = match own_hold(state) {
         Some(hold) if hold.confirmed_time.is_some() && !(hold.has_writers && is_late(state)) => return Ok(()),
         _ if is_late(state) => return Err(give_up(state)),
         Some(hold) => hold.waiting_for.join("; "),
@@ -147,7 +149,10 @@ fn hold_writers(state: &mut State<'_>, dataset: &Dataset) -> Result<(), Next> {
             String::new()
         }
     };
-    Err(state.wait(format!("waiting for {}", if writers.is_empty() { "the writers to stand still" } else { &writers })))
+    Err(state.wait(format!(
+        "waiting for {}",
+        if awaited_writers.is_empty() { "the writers to stand still" } else { &awaited_writers }
+    )))
 }
 
 /// Fails a cutover whose deadline has passed, naming the writers that have not paused, if there are any.
@@ -184,7 +189,7 @@ fn was_held(state: &State<'_>, work: &MigrateWork) -> bool {
 pub(crate) fn passed(state: &mut State<'_>, work: &MigrateWork, report: &MigrateReport) -> Next {
     let now = state.inputs.now;
     let result = report.result.as_deref().cloned().unwrap_or_default();
-    let seconds = deadline_seconds(state);
+    let allowed_seconds = deadline_seconds(state);
 
     // The ends are proved equal if a pass after the first changed nothing, the copy has the current version, and no
     // file vanished meanwhile.
@@ -212,14 +217,16 @@ pub(crate) fn passed(state: &mut State<'_>, work: &MigrateWork, report: &Migrate
     }
 
     // Switch, give up at the deadline, or schedule another pass.
+    if is_equal && was_held(state, work) {
+        return switch(state, work, &result);
+    }
     match state.status.passes.deadline {
-        _ if is_equal && was_held(state, work) => return switch(state, work, &result),
         Some(deadline) if now >= deadline && !was_held(state, work) => return give_up(state),
         Some(deadline) if now >= deadline => {
-            let end = if result.changes.replaced_foreign > 0 { "the copy" } else { "the source" };
+            let changing_end = if result.changes.replaced_foreign > 0 { "the copy" } else { "the source" };
             let message = format!(
-                "{end} still changes after {seconds} s (last pass: {pass_counts}), so the dataset reads from the \
-                 source as before; stop its writers and try again"
+                "{changing_end} still changes after {allowed_seconds} s (last pass: {pass_counts}), so the dataset \
+                 reads from the source as before; stop its writers and try again"
             );
             return state.fail(Reason::SourceChanging, &message);
         }
@@ -280,15 +287,15 @@ fn divide(result: &PassResult, earlier: Option<&[String]>) -> Option<ForeignPath
 }
 
 /// Returns the status that the dataset would have after a cutover to its copy at `uri` in `storage`. The paths in
-/// `foreign` belong to others, and are excluded from the new source.
+/// `foreign_paths` belong to others, and are excluded from the new source.
 pub(crate) fn switched(
     state: &State<'_>,
     dataset: &Dataset,
     storage: &Storage,
     uri: &Uri,
-    foreign: &[String],
+    foreign_paths: &[String],
 ) -> DatasetStatus {
-    let excluded: BTreeSet<&str> = foreign.iter().map(String::as_str).collect();
+    let excluded_paths: BTreeSet<&str> = foreign_paths.iter().map(String::as_str).collect();
     let mut status = state.known.clone();
     let mut source = Mount {
         mount_point: uri.to_string(),
@@ -296,13 +303,13 @@ pub(crate) fn switched(
         options: storage.spec.options.clone(),
         encrypt_options: storage.spec.encrypt_options.clone(),
         read_only: dataset.sources().iter().any(|source| source.read_only),
-        exclude: excluded.into_iter().map(literal_pattern).collect(),
+        exclude: excluded_paths.into_iter().map(literal_pattern).collect(),
         ..Mount::default()
     };
     exclude_reserved(&mut source, storage);
 
     // Remember the old sources for an undo. After an earlier cutover, that cutover's record of them is kept.
-    let patterns = |mount: &Mount| Patterns { include: mount.include.clone(), exclude: mount.exclude.clone() };
+    let patterns_of = |mount: &Mount| Patterns { include: mount.include.clone(), exclude: mount.exclude.clone() };
     let old_sources = OldSources {
         root: state.status.root.clone().unwrap_or_default(),
         files: state
@@ -311,17 +318,19 @@ pub(crate) fn switched(
             .and_then(|number| state.known.version_numbered(number))
             .map_or(state.known.files, |version| version.files),
         executor: state.status.plan.as_ref().map(|plan| plan.reader().to_owned()).unwrap_or_default(),
-        patterns: dataset.spec.mounts.iter().map(patterns).collect(),
+        patterns: dataset.spec.mounts.iter().map(patterns_of).collect(),
         left_out: state.status.operation.report.as_ref().map(LeftOutEntries::of).unwrap_or_default(),
     };
-    let reader = status.source_cluster.replace(storage.spec.cluster.clone());
+    let old_source_cluster = status.source_cluster.replace(storage.spec.cluster.clone());
     status.cutover = Some(Box::new(Cutover {
         storage: storage.metadata.name.clone(),
         source,
         replaces: dataset.spec.locations(),
-        previous_cluster: dataset.cutover().map_or(reader, |earlier| earlier.previous_cluster.clone()),
+        previous_cluster: dataset
+            .cutover()
+            .map_or(old_source_cluster, |earlier_cutover| earlier_cutover.previous_cluster.clone()),
         time: state.inputs.now,
-        old_sources: dataset.cutover().map_or(Some(old_sources), |earlier| earlier.old_sources.clone()),
+        old_sources: dataset.cutover().map_or(Some(old_sources), |earlier_cutover| earlier_cutover.old_sources.clone()),
     }));
     status
 }
@@ -332,29 +341,30 @@ fn switch(state: &mut State<'_>, work: &MigrateWork, result: &PassResult) -> Nex
     let Some((dataset, storage)) = state.inputs.dataset.zip(state.storage()) else { return Next::Continue };
 
     // Work out the new source's exclusions, and check that its filter and the running mounts would work.
-    let earlier = state.home_of(work).and_then(|copy| copy.keeping.excluded_as_source.clone());
-    let Some(ForeignPaths { mut excluded, included }) = divide(result, earlier.as_deref()) else {
+    let earlier_exclusions = state.home_of(work).and_then(|copy| copy.keeping.excluded_as_source.clone());
+    let Some(ForeignPaths { mut excluded, included }) = divide(result, earlier_exclusions.as_deref()) else {
         let message = "the copy has too many other files to leave out of the dataset; move them away";
         return state.fail(Reason::ForeignFiles, message);
     };
-    let status = switched(state, dataset, storage, &work.target.uri, &excluded);
-    let source = status.cutover.as_ref().map(|cutover| cutover.filtered_source(&dataset.spec.mounts));
+    let switched_status = switched(state, dataset, storage, &work.target.uri, &excluded);
+    let source = switched_status.cutover.as_ref().map(|cutover| cutover.filtered_source(&dataset.spec.mounts));
     if let Some(Err(error)) = source.map(|source| source.filter().compile()) {
         let message = format!("the dataset's patterns and the other files in the copy are too many together: {error}");
         return state.fail(Reason::ForeignFiles, &message);
     }
-    if let Err(next) = check_mounts(state, dataset, &status) {
+    if let Err(next) = check_mounts(state, dataset, &switched_status) {
         return next;
     }
 
     // Switch, and record the result.
-    state.known = status;
+    state.known = switched_status;
     if let Some(copy) = state.home_of(work) {
         copy.keeping.excluded_as_source = None;
     }
-    let reserved = reserved_names(state, work, result);
-    let is_another_version = !included.is_empty() || !reserved.is_empty() || state.action.cutover().relocate_tables;
-    excluded.extend(reserved);
+    let reserved_paths = reserved_names(state, work, result);
+    let is_another_version =
+        !included.is_empty() || !reserved_paths.is_empty() || state.action.cutover().relocate_tables;
+    excluded.extend(reserved_paths);
     excluded.sort();
     let message = describe(state, dataset, work, &excluded, &included);
     state.status.excluded = Some(excluded);
@@ -424,15 +434,15 @@ pub(crate) fn undo(state: &mut State<'_>, dataset: &Dataset) -> Next {
     let inputs = state.inputs;
     if let Some(cutover) = dataset.cutover() {
         // Prepare the status without the cutover, and check that no mount breaks and no change is lost unnoticed.
-        let mut status = DatasetStatus { write_hold: None, ..state.known.clone() };
-        end(&mut status);
-        if let Err(next) = check_mounts(state, dataset, &status) {
+        let mut undone_status = DatasetStatus { write_hold: None, ..state.known.clone() };
+        end(&mut undone_status);
+        if let Err(next) = check_mounts(state, dataset, &undone_status) {
             return next;
         }
         if let Err(next) = abandoned::count(state, dataset, cutover) {
             return next;
         }
-        let keep_remark = keep_written_version(state, &mut status, cutover);
+        let keep_remark = keep_written_version(state, &mut undone_status, cutover);
         if inputs.operation.spec.common.dry_run {
             let abandoned_remark = &state.status.passes.remark;
             let message = format!(
@@ -450,11 +460,11 @@ pub(crate) fn undo(state: &mut State<'_>, dataset: &Dataset) -> Next {
         // Forget the operation's scan, because it has listed the source that the dataset now leaves.
         state.status.operation.scan = None;
         let had_writers = own_hold(state).is_some_and(|hold| hold.has_writers) || state.known.scan.has_pending_change();
-        state.known = status;
+        state.known = undone_status;
         // The mirror's files may have changed while it was the source. If so, the next sync must compare them.
-        let root = state.known.root.clone();
+        let current_root = state.known.root.clone();
         for copy in state.known.homes.iter_mut().filter(|copy| is_mirror(cutover, copy)) {
-            if had_writers || root.as_ref() != Some(&copy.root) {
+            if had_writers || current_root.as_ref() != Some(&copy.root) {
                 copy_state::may_have_changed(copy);
             }
         }
@@ -473,23 +483,24 @@ pub(crate) fn undo(state: &mut State<'_>, dataset: &Dataset) -> Next {
 /// version. Returns a remark for the result message.
 fn keep_written_version(state: &State<'_>, status: &mut DatasetStatus, cutover: &Cutover) -> String {
     let has_rule = status.protection.as_ref().is_some_and(|protection| protection.wanted().is_some());
-    let mut text = String::new();
+    let mut remark = String::new();
     for copy in status.homes.iter_mut().filter(|copy| is_mirror(cutover, copy) && !copy.rule.is_empty()) {
         copy.rule.clear();
-        text = format!("; {} stays, and no rule removes it", copy.uri);
+        remark = format!("; {} stays, and no rule removes it", copy.uri);
     }
     if !has_rule {
-        return text;
+        return remark;
     }
-    let Some(current) = state.known.current_version() else { return text };
-    if cutover.old_sources.as_ref().is_some_and(|old| current.has_root(&old.root)) {
-        return text;
+    let Some(current_version) = state.known.current_version() else { return remark };
+    if cutover.old_sources.as_ref().is_some_and(|old_sources| current_version.has_root(&old_sources.root)) {
+        return remark;
     }
-    let number = current.number;
-    let is_copied = status.homes.iter().any(|copy| !is_mirror(cutover, copy) && copy.supplies(current));
-    text + &match going_back::add_tag(status, number, "before-undo") {
-        Ok(tag) if is_copied => format!("; version {number} is kept with the tag {tag}"),
-        Ok(tag) => format!("; version {number} has the tag {tag}, but no other copy has it yet"),
-        Err(why) => format!("; version {number} could not be tagged: {why}"),
-    }
+    let number = current_version.number;
+    let has_other_copy = status.homes.iter().any(|copy| !is_mirror(cutover, copy) && copy.supplies(current_version));
+    remark
+        + &match going_back::add_tag(status, number, "before-undo") {
+            Ok(tag) if has_other_copy => format!("; version {number} is kept with the tag {tag}"),
+            Ok(tag) => format!("; version {number} has the tag {tag}, but no other copy has it yet"),
+            Err(why) => format!("; version {number} could not be tagged: {why}"),
+        }
 }

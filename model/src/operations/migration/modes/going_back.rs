@@ -37,16 +37,17 @@ pub(crate) fn begin(
     if let Some(task) = &dataset_copy.keeping.maintenance {
         return state.wait(format!("waiting until {} has maintained the kept files", task.cluster));
     }
-    let number = version.number.to_string();
-    let mut chosen = match chosen_version::choose(dataset, state.inputs.storages, &number, None, state.inputs.now) {
-        Ok(Some(chosen)) => chosen,
-        Ok(None) => return state.fail(Reason::NoCopy, &format!("no copy has {}", kept::label(version))),
-        Err((reason, message)) => return state.fail(reason, &message),
-    };
-    chosen.sources.retain(|source| state.is_copy(source));
-    cheapest::prefer_attributes(state, &mut chosen.sources, target);
-    let sources = mirror::others_first(&chosen.sources, &uri);
-    state.chosen = Some(chosen);
+    let version_reference = version.number.to_string();
+    let mut version_choice =
+        match chosen_version::choose(dataset, state.inputs.storages, &version_reference, None, state.inputs.now) {
+            Ok(Some(version_choice)) => version_choice,
+            Ok(None) => return state.fail(Reason::NoCopy, &format!("no copy has {}", kept::label(version))),
+            Err((reason, message)) => return state.fail(reason, &message),
+        };
+    version_choice.sources.retain(|source| state.is_copy(source));
+    cheapest::prefer_attributes(state, &mut version_choice.sources, target);
+    let sources = mirror::others_first(&version_choice.sources, &uri);
+    state.chosen = Some(version_choice);
     if let Some(present_version) = state.known.version_of(&dataset_copy.root).cloned() {
         // A failure is ignored here. When the cutover ends, it tries the tag again and reports a failure then.
         let _ = keep(&mut state.known, &present_version, "before-cutover");

@@ -31,9 +31,9 @@ pub(crate) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
 
     // The target must be a Ready mirror that has a directory for earlier versions, is ours, and is not being
     // maintained.
-    let mut homes = state.known.homes.iter().filter(|copy| copy.state == CopyState::Ready);
-    let copy = homes.find(|copy| copy.is_in(target) && copy.uri == uri.to_string()).cloned();
-    let Some((area, copy)) = copy.and_then(|copy| Some((kept::area(&copy, target)?, copy))) else {
+    let mut ready_copies = state.known.homes.iter().filter(|copy| copy.state == CopyState::Ready);
+    let copy = ready_copies.find(|copy| copy.is_in(target) && copy.uri == uri.to_string()).cloned();
+    let Some((kept_area, copy)) = copy.and_then(|copy| Some((kept::area(&copy, target)?, copy))) else {
         return state
             .fail(Reason::NoCopy, &format!("{uri} is not a complete mirror with a place for earlier versions"));
     };
@@ -50,9 +50,9 @@ pub(crate) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
         suppliers.clone().filter_map(|supplier| kept_source(state, supplier, &version.root)).collect();
     cheapest::prefer_attributes(state, &mut sources, target);
     // This is an upper bound, because the files in which the version differs from the mirror are not known here.
-    let bytes =
+    let fewest_bytes =
         suppliers.map(|supplier| if supplier.root == version.root { version.bytes } else { supplier.kept_bytes }).min();
-    let bytes = match bytes {
+    let bytes = match fewest_bytes {
         Some(bytes) if !sources.is_empty() => bytes,
         _ => return state.fail(Reason::VersionGone, &reads::version_gone(dataset, &version)),
     };
@@ -74,7 +74,7 @@ pub(crate) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
     let charge = budget::cost_of(state.status.plan.insert(plan));
     let mut work = MigrateWork { root: Some(copy.root.clone()), ..start::work(state, &request, &route) };
     if let Some(pass) = &mut work.pass {
-        pass.keep = Some(Keep { area, roots: vec![version.root.clone()] });
+        pass.keep = Some(Keep { area: kept_area, roots: vec![version.root.clone()] });
         pass.imports_kept = true;
     }
     if let Some(copy) = state.home_of(&work) {
@@ -104,20 +104,22 @@ pub(crate) fn ended(state: &mut State<'_>, work: &MigrateWork, report: &MigrateR
     let Some(copy) = state.home_of(work) else {
         return state.fail(Reason::StorageNotFound, "the dataset or the Storage was deleted meanwhile");
     };
-    inventory.versions.iter().for_each(|(root, _)| _ = copy.keeping.damaged.remove(root));
+    for (root, _) in &inventory.versions {
+        copy.keeping.damaged.remove(root);
+    }
     kept::record(copy, inventory);
     let roots: Vec<String> = inventory.versions.iter().map(|(root, _)| root.clone()).collect();
-    let version = kept::describe(&state.known, &roots);
+    let versions_text = kept::describe(&state.known, &roots);
     let Some((root, path)) = inventory.versions.iter().find_map(|(root, path)| Some((root, path.as_ref()?))) else {
         return state.finish(
             OperationPhase::Complete,
             Reason::Kept,
-            &format!("{} now keeps {version}", work.target.uri),
+            &format!("{} now keeps {versions_text}", work.target.uri),
         );
     };
     kept::note_lost_file_at(&mut state.known, &work.sources, root, path);
     state.fail(
         Reason::Damaged,
-        &format!("the copy that was read has lost {path:?} of {version}; its other files are kept"),
+        &format!("the copy that was read has lost {path:?} of {versions_text}; its other files are kept"),
     )
 }

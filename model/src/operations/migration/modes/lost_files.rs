@@ -28,22 +28,21 @@ pub(crate) fn ended(state: &mut State<'_>, work: &MigrateWork, report: &MigrateR
     }
 
     // Exclude the copy that was read from later passes. If it was excluded already, no other copy is left.
-    let from = state.status.plan.as_ref().map(|plan| outage::name(&work.sources, &plan.from_cluster));
+    let source_name = state.status.plan.as_ref().map(|plan| outage::name(&work.sources, &plan.from_cluster));
     let passes = &mut state.status.passes;
-    if let Some(from) = from.filter(|from| !passes.unreadable.contains(from)) {
-        passes.unreadable.push(from);
+    if let Some(source_name) = source_name.filter(|source_name| !passes.unreadable.contains(source_name)) {
+        passes.unreadable.push(source_name);
         return Next::Continue;
     }
     if state.action.replaces_lost_source() && state.action.cutover().allow_left_out && passes.lost.is_none() {
         passes.lost = Some(Box::new(result.files));
         return Next::Continue;
     }
-    let advice = match state.action.replaces_lost_source() {
-        true => {
-            "the dataset's source is unchanged, and the copy is between two versions until its next sync: go on without \
+    let advice = if state.action.replaces_lost_source() {
+        "the dataset's source is unchanged, and the copy is between two versions until its next sync: go on without \
              the files with --allow-left-out"
-        }
-        false => "all other files were copied",
+    } else {
+        "all other files were copied"
     };
     let message = format!("{message}; no copy that can be read has these files; {advice}");
     follow::end_pass(state, OperationPhase::Failed, reason, &message)

@@ -47,9 +47,10 @@ pub(crate) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
         }
         // The target is already the dataset's source. A cutover is then complete, and so is a follower that has ended a
         // pass before. Any other sync fails, because it would overwrite the source.
-        let has_arrived = spec.mode == MigrateMode::Cutover || (spec.follow.is_some() && state.status.passes.ended > 0);
+        let has_reached_goal =
+            spec.mode == MigrateMode::Cutover || (spec.follow.is_some() && state.status.passes.ended > 0);
         return state.finish(
-            if has_arrived { OperationPhase::Complete } else { OperationPhase::Failed },
+            if has_reached_goal { OperationPhase::Complete } else { OperationPhase::Failed },
             Reason::CutOver,
             &message,
         );
@@ -182,7 +183,7 @@ pub(crate) fn sources(
         return Ok(sources);
     }
     let inputs = state.inputs;
-    let Candidates { own, copies } = candidates(state, dataset, uri);
+    let Candidates { own: own_sources, copies } = candidates(state, dataset, uri);
     let may_fall_back = state.action.sync().allow_stale && !copies.is_empty();
     if may_fall_back
         && may_read_copies(state)
@@ -206,8 +207,9 @@ pub(crate) fn sources(
         return Ok(copies);
     }
     let prices = cheapest::prices(state, dataset, inputs.operation.spec.verify);
-    let all = [&own[..], &copies].concat();
-    let rate = |sources| cheapest::route(state, &prices, sources, target).ok().map(|route| prices.rate(&route, target));
+    let all_sources = [&own_sources[..], &copies].concat();
+    let rate_of =
+        |sources| cheapest::route(state, &prices, sources, target).ok().map(|route| prices.rate(&route, target));
     // In these cases a copy cannot stand in for the sources, even if it is cheaper. Owners are not part of a version,
     // so a scan cannot confirm that those in a copy are current. A copy does not show which entries the sources leave
     // out, which `deleteForeign` and a sync between locations must not remove. And a PersistentVolumeClaim gets the
@@ -218,24 +220,26 @@ pub(crate) fn sources(
         || (has_left_out && inputs.operation.target_claim().is_some())
         || location_sync::applies(inputs.operation)
         || state.known.has_unreadable_files();
-    let is_best = |own| needs_sources || !rate(&all).is_some_and(|best| prices.saves(own, best));
-    let direct = rate(&own);
-    if copies.is_empty() || !may_read_copies(state) || direct.is_some_and(is_best) {
-        return rescan::running_scan(dataset, inputs.clusters, inputs.now).map_or(Ok(own), |why| Err(state.wait(why)));
+    let prefers_own_sources =
+        |own_rate| needs_sources || !rate_of(&all_sources).is_some_and(|best_rate| prices.saves(own_rate, best_rate));
+    let own_sources_rate = rate_of(&own_sources);
+    if copies.is_empty() || !may_read_copies(state) || own_sources_rate.is_some_and(prefers_own_sources) {
+        return rescan::running_scan(dataset, inputs.clusters, inputs.now)
+            .map_or(Ok(own_sources), |why| Err(state.wait(why)));
     }
     // A copy is cheaper, or the only place in reach. A scan must first confirm that it still matches the sources.
     if let Some(why) = rescan::scan_first(&mut state.status.operation, &mut state.known, inputs.clusters, inputs.now) {
         return Err(state.wait(why));
     }
     match rescan::problem(&state.known, inputs.clusters) {
-        None => Ok(if direct.is_some() { all } else { copies }),
+        None => Ok(if own_sources_rate.is_some() { all_sources } else { copies }),
         Some(why) if state.action.sync().allow_stale => {
             // With the problem recorded, the second call takes the branch for unreadable sources above.
             state.status.passes.source_problem = Some(why);
             sources(state, dataset, target, uri)
         }
         // The last scan failed, but the pass lists the sources itself and so finds out whether they are readable again.
-        Some(_) if direct.is_some() => Ok(own),
+        Some(_) if own_sources_rate.is_some() => Ok(own_sources),
         Some(why) => {
             let message = format!("the sources could not be listed: {why}{}", allow_stale_advice(state));
             Err(state.fail(Reason::SourceUnreadable, &message))
@@ -313,22 +317,23 @@ pub(crate) fn ended(
     }
     // Do not advise `--delete-foreign` for a sync of a single file, or one with `noDelete`. Its target may be shared
     // with the copies of other sources, whose files that option would remove.
-    let may_share = spec.no_delete || result.account().source <= 1;
-    let is_advisable = location_sync::applies(state.inputs.operation) && !spec.delete_foreign && !may_share;
-    if is_advisable {
+    let may_share_target = spec.no_delete || result.account().source <= 1;
+    let advises_delete_foreign =
+        location_sync::applies(state.inputs.operation) && !spec.delete_foreign && !may_share_target;
+    if advises_delete_foreign {
         accounts::advise_exact_mirror(state);
     }
     // With `maxDelete`, an agent treats a missing prefix as empty, so the hub must check for an empty source itself.
     let had_files =
         state.inputs.dataset.is_some_and(rescan::expects_files) || (spec.max_delete.is_some() && state.known.files > 0);
-    let options = state.action.sync();
+    let sync_options = state.action.sync();
     // Keys such as `a//b` are in no version, but show that the source is still there.
     let has_keys = result.account.is_some_and(|account| account.equal + account.copied > 0);
     let expects_files = had_files && !has_keys && !state.action.mirror().allow_empty && state.status.version.is_none();
     // With `allowStale`, a chosen version may be one that another target of the same operation has read from a stale
     // copy.
-    let may_be_behind = is_stale(state, work) || (options.allow_stale && !spec.version.is_empty());
-    let empty_selection = selection::refusal(state, work, report).filter(|_| is_complete);
+    let may_be_behind = is_stale(state, work) || (sync_options.allow_stale && !spec.version.is_empty());
+    let selection_refusal = selection::refusal(state, work, report).filter(|_| is_complete);
 
     // Update the mirror's record: its object attributes, the versions that it keeps, and then its own version.
     note_attributes(state, work, report);
@@ -340,13 +345,13 @@ pub(crate) fn ended(
     let Some(copy) = state.home_of(work) else {
         return Err((Reason::StorageNotFound, "the dataset or the Storage was deleted meanwhile".to_owned()));
     };
-    if let Some(refusal) = empty_selection {
+    if let Some(refusal) = selection_refusal {
         return Err(refusal);
     }
     match &version {
         // The source is unexpectedly empty, so its volume may be unmounted. The limit on deletions does not catch this
         // in a first pass, where the mirror has nothing to delete.
-        Some(version) if is_complete && version.totals.files == 0 && expects_files && !options.no_delete => {
+        Some(version) if is_complete && version.totals.files == 0 && expects_files && !sync_options.no_delete => {
             return Err((Reason::SourceEmpty, format!("{UNEXPECTEDLY_EMPTY}, or sync with --allow-empty")));
         }
         Some(version) if is_complete => {

@@ -22,35 +22,36 @@ use crate::transfer::Changes;
 pub(crate) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
     let inputs = state.inputs;
     let spec = &state.inputs.operation.spec;
-    let outside = external::place(inputs.operation, dataset).unwrap_or_default();
-    let Some(target) = outside.as_ref().or(state.storage()) else {
+    let external_target = external::place(inputs.operation, dataset).unwrap_or_default();
+    let Some(target) = external_target.as_ref().or(state.storage()) else {
         return state.fail(Reason::StorageNotFound, "the operation names no Storage");
     };
 
     // Find the complete copies of the version. Before any of them is trusted, a scan must confirm that it is current.
-    let imported = external::source(inputs.operation);
+    let external_source = external::source(inputs.operation);
     let root = state.chosen.as_ref().map(|chosen| &chosen.version.root).or(state.known.root.as_ref());
-    let is_whole = |dataset_copy: &&DatasetCopy| {
+    let has_whole_version = |dataset_copy: &&DatasetCopy| {
         matches!(dataset_copy.state, CopyState::Ready | CopyState::Damaged) && root == Some(&dataset_copy.root)
     };
-    let copies: Vec<DatasetCopy> = state.known.homes.iter().filter(is_whole).cloned().collect();
-    if imported.is_none() && state.chosen.is_none() && state.status.copies.is_empty() {
+    let complete_copies: Vec<DatasetCopy> = state.known.homes.iter().filter(has_whole_version).cloned().collect();
+    if external_source.is_none() && state.chosen.is_none() && state.status.copies.is_empty() {
         // Without a copy of the current version, the pass reads the sources directly, so it only waits for a scan that
         // is already running.
-        let scan = if copies.is_empty() && !kept::has_current_copy(&state.known) {
+        let wait_reason = if complete_copies.is_empty() && !kept::has_current_copy(&state.known) {
             rescan::running_scan(dataset, inputs.clusters, inputs.now)
         } else {
             rescan::scan_first(&mut state.status.operation, &mut state.known, inputs.clusters, inputs.now)
         };
-        if let Some(why) = scan {
+        if let Some(why) = wait_reason {
             return state.wait(why);
         }
     }
 
     // If the target Storage already has such a copy, check it instead of copying.
     let may_lack_files = state.chosen.is_none() && state.known.has_unreadable_files();
-    if let Some(dataset_copy) =
-        copies.iter().find(|dataset_copy| dataset_copy.is_in(target) && !dataset_copy.mirror && !may_lack_files)
+    if let Some(dataset_copy) = complete_copies
+        .iter()
+        .find(|dataset_copy| dataset_copy.is_in(target) && !dataset_copy.mirror && !may_lack_files)
     {
         return already_there(state, dataset, dataset_copy);
     }
@@ -60,7 +61,7 @@ pub(crate) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
         Ok(uri) => uri,
         Err(why) => return state.fail(Reason::Invalid, &why),
     };
-    let continued = state
+    let continued_copy = state
         .known
         .homes
         .iter()
@@ -68,15 +69,15 @@ pub(crate) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
         .cloned();
     if let Some(storage) = state.storage()
         && let Err(next) = preconditions::check_place(state, dataset, storage, &uri).and_then(|()| {
-            continued.as_ref().map_or(Ok(()), |dataset_copy| preconditions::check_claim(state, dataset_copy))
+            continued_copy.as_ref().map_or(Ok(()), |dataset_copy| preconditions::check_claim(state, dataset_copy))
         })
     {
         return next;
     }
-    let task = if continued.is_some() { Task::Continue } else { Task::Create };
+    let task = if continued_copy.is_some() { Task::Continue } else { Task::Create };
 
     // Choose what to read, and assign the pass.
-    let mut sources = match (imported, &state.chosen) {
+    let mut sources = match (external_source, &state.chosen) {
         (Some(source), _) => vec![source],
         (None, Some(chosen)) => chosen.sources.clone(),
         (None, None) => route::sources_to_copy(dataset, inputs.storages),
@@ -112,11 +113,9 @@ fn already_there(state: &mut State<'_>, dataset: &Dataset, dataset_copy: &Datase
     }
 
     // Check the copy and repair it, unless its agent is too old for a check by listing.
-    let replaces_others = state
-        .known
-        .homes
-        .iter()
-        .any(|old| is_replaced(state, dataset, old, dataset_copy) && !has_shrunk(state, old, dataset_copy));
+    let replaces_others = state.known.homes.iter().any(|old_copy| {
+        is_replaced(state, dataset, old_copy, dataset_copy) && !has_shrunk(state, old_copy, dataset_copy)
+    });
     let verify =
         if replaces_others || dataset_copy.state == CopyState::Damaged { MigrateVerify::ReadBack } else { spec.verify };
     if verify == MigrateVerify::Checksum && !start::knows_passes(state, &dataset_copy.cluster) {
@@ -124,15 +123,17 @@ fn already_there(state: &mut State<'_>, dataset: &Dataset, dataset_copy: &Datase
             &format!("; its files were not looked at, for which the agent of {} is too old", dataset_copy.cluster);
     } else {
         let repair = true;
-        let copy = match check::check(state, dataset, dataset_copy, verify, repair) {
-            Ok(copy) => copy,
+        let checked_copy = match check::check(state, dataset, dataset_copy, verify, repair) {
+            Ok(checked_copy) => checked_copy,
             Err(next) => return next,
         };
-        if copy.result != CheckResult::Intact {
-            return state
-                .fail(copy.result.reason(), &format!("{}; nothing was removed", check::describe(state, &copy)));
+        if checked_copy.result != CheckResult::Intact {
+            return state.fail(
+                checked_copy.result.reason(),
+                &format!("{}; nothing was removed", check::describe(state, &checked_copy)),
+            );
         }
-        message += &match (copy.repaired, verify) {
+        message += &match (checked_copy.repaired, verify) {
             (0, MigrateVerify::Checksum) => "; all its files are listed there".to_owned(),
             (0, MigrateVerify::ReadBack) => "; all its files were read and verified".to_owned(),
             (repaired, _) => format!("; {repaired} damaged or missing of its files repaired"),
@@ -235,10 +236,9 @@ fn complete(state: &mut State<'_>, work: &MigrateWork, report: &MigrateReport) -
     // copying adds them, which changes the root, and the agent has compared everything else.
     let gains_digests = |root: &str| {
         let is_chosen = state.status.version.is_some();
-        state
-            .known
-            .version_of(root)
-            .is_some_and(|known| !known.digested || (is_chosen && known.has_root(&version.root)))
+        state.known.version_of(root).is_some_and(|source_version| {
+            !source_version.digested || (is_chosen && source_version.has_root(&version.root))
+        })
     };
     if let Some(root) = work.root.as_ref().filter(|root| **root != version.root && !gains_digests(root)) {
         return Err((Reason::Corrupt, format!("the copy has root {}, but its source has {root}", version.root)));
@@ -253,9 +253,9 @@ fn complete(state: &mut State<'_>, work: &MigrateWork, report: &MigrateReport) -
     accounts::record(state, work, report);
     let mut message = accounts::verdict(state, "the copy is complete and verified");
     if report.unchanged_bytes > 0 {
-        let unchanged = report.unchanged_bytes;
-        let sent = totals.bytes.saturating_sub(report.unchanged_bytes);
-        message += &format!("; {} transferred, {} unchanged", human_bytes(sent), human_bytes(unchanged));
+        let unchanged_bytes = report.unchanged_bytes;
+        let sent_bytes = totals.bytes.saturating_sub(report.unchanged_bytes);
+        message += &format!("; {} transferred, {} unchanged", human_bytes(sent_bytes), human_bytes(unchanged_bytes));
     }
     if let Some(copy) = add_home(state, work)? {
         copy_state::completed(copy, version, now);
@@ -282,22 +282,22 @@ fn complete(state: &mut State<'_>, work: &MigrateWork, report: &MigrateReport) -
     Ok(state.finish(OperationPhase::Complete, Reason::Verified, &message))
 }
 
-/// Whether the copy `old` is to be removed now that the copy `new` exists. That applies to an older copy in the same
+/// Whether `old_copy` is to be removed now that `new_copy` exists. That applies to an older copy in the same
 /// Storage, and for a move also to copies outside the target Storages.
 ///
 /// Synced copies (mirrors) are never replaced, because programs rely on their paths. A copy of an earlier version
 /// replaces only copies of that same version.
-fn is_replaced(state: &State<'_>, dataset: &Dataset, old: &DatasetCopy, new: &DatasetCopy) -> bool {
+fn is_replaced(state: &State<'_>, dataset: &Dataset, old_copy: &DatasetCopy, new_copy: &DatasetCopy) -> bool {
     let operation = state.inputs.operation;
     let is_moved_away =
-        operation.spec.mode == MigrateMode::Move && operation.targets().all(|target| target != old.storage);
-    let is_candidate = is_moved_away || old.storage == new.storage;
+        operation.spec.mode == MigrateMode::Move && operation.targets().all(|target| target != old_copy.storage);
+    let is_candidate = is_moved_away || old_copy.storage == new_copy.storage;
     is_candidate
-        && (old.root == new.root || !state.copies_other_version())
-        && old.uri != new.uri
-        && old.state != CopyState::Removing
-        && !old.mirror
-        && !dataset.has_source_in(old)
+        && (old_copy.root == new_copy.root || !state.copies_other_version())
+        && old_copy.uri != new_copy.uri
+        && old_copy.state != CopyState::Removing
+        && !old_copy.mirror
+        && !dataset.has_source_in(old_copy)
 }
 
 /// Whether `new` has so many fewer files than `old` that their deletion at the source may have been a mistake.
@@ -307,39 +307,45 @@ fn has_shrunk(state: &State<'_>, old: &DatasetCopy, new: &DatasetCopy) -> bool {
     changes.removes_too_many(state.inputs.operation.spec.max_delete)
 }
 
-/// Schedules the removal of the copies that `new` replaces. Returns remarks on the other copies for the result message.
+/// Schedules the removal of the copies that `new_copy` replaces. Returns remarks on the other copies for the result
+/// message.
 ///
-/// `is_superseded` says that the dataset has a newer version than `new`, so copies of that version must stay.
+/// `is_superseded` says that the dataset has a newer version than `new_copy`, so copies of that version must stay.
 pub(crate) fn retire_others(
     state: &mut State<'_>,
     dataset: &Dataset,
-    new: &DatasetCopy,
+    new_copy: &DatasetCopy,
     is_superseded: bool,
 ) -> String {
-    let mut text = String::new();
-    // The copy `new` may itself have been marked for replacement. Clear that mark.
-    state.known.homes.iter_mut().filter(|copy| copy.id() == new.id()).for_each(|copy| copy.keeping.replaced_by = None);
-    for old in state.known.homes.clone().iter().filter(|old| !old.mirror) {
-        let is_needed = is_superseded && (state.known.is_current(old) || new.files == 0);
-        let uri = &old.uri;
-        let is_to_remove = is_replaced(state, dataset, old, new) && !is_needed;
-        if is_to_remove && has_shrunk(state, old, new) {
-            let extra_files = old.files - new.files;
-            text += &format!(
+    let mut remarks = String::new();
+    // The new copy may itself have been marked for replacement. Clear that mark.
+    state
+        .known
+        .homes
+        .iter_mut()
+        .filter(|copy| copy.id() == new_copy.id())
+        .for_each(|copy| copy.keeping.replaced_by = None);
+    for old_copy in state.known.homes.clone().iter().filter(|old_copy| !old_copy.mirror) {
+        let is_needed = is_superseded && (state.known.is_current(old_copy) || new_copy.files == 0);
+        let uri = &old_copy.uri;
+        let should_remove = is_replaced(state, dataset, old_copy, new_copy) && !is_needed;
+        if should_remove && has_shrunk(state, old_copy, new_copy) {
+            let extra_files = old_copy.files - new_copy.files;
+            remarks += &format!(
                 "; the previous copy at {uri} stays, because it has {extra_files} files more; \
                  --max-delete {extra_files} removes it"
             );
             continue;
         }
-        let waiting = if is_to_remove { kept::retire(&mut state.known, old, new) } else { Vec::new() };
-        if !waiting.is_empty() {
-            let versions = kept::describe(&state.known, &waiting);
-            text += &format!("; the previous copy at {uri} stays until Storage {} has {versions}", new.storage);
-        } else if is_to_remove || old.state == CopyState::Removing {
-            text += &format!("; the previous copy at {uri} is being removed");
-        } else if old.root != new.root && !is_superseded && !state.copies_other_version() {
-            text += &format!("; an older version stays in Storage {} at {uri}", old.storage);
+        let awaited_roots = if should_remove { kept::retire(&mut state.known, old_copy, new_copy) } else { Vec::new() };
+        if !awaited_roots.is_empty() {
+            let versions = kept::describe(&state.known, &awaited_roots);
+            remarks += &format!("; the previous copy at {uri} stays until Storage {} has {versions}", new_copy.storage);
+        } else if should_remove || old_copy.state == CopyState::Removing {
+            remarks += &format!("; the previous copy at {uri} is being removed");
+        } else if old_copy.root != new_copy.root && !is_superseded && !state.copies_other_version() {
+            remarks += &format!("; an older version stays in Storage {} at {uri}", old_copy.storage);
         }
     }
-    text
+    remarks
 }

@@ -41,14 +41,14 @@ pub(crate) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
     };
 
     // Reconstruct the dataset as it was before the cutover, and find an agent that can read its sources.
-    let old = recorded(&state.known, cutover);
-    let mut before = dataset.clone();
-    before.status.iter_mut().for_each(cutover::end);
-    for (mount, patterns) in before.spec.mounts.iter_mut().zip(old.patterns) {
+    let old_sources = recorded(&state.known, cutover);
+    let mut dataset_before_cutover = dataset.clone();
+    dataset_before_cutover.status.iter_mut().for_each(cutover::end);
+    for (mount, patterns) in dataset_before_cutover.spec.mounts.iter_mut().zip(old_sources.patterns) {
         mount.include = patterns.include;
         mount.exclude = patterns.exclude;
     }
-    let Some(source) = route::own_sources(&before, inputs.storages).pop() else {
+    let Some(source) = route::own_sources(&dataset_before_cutover, inputs.storages).pop() else {
         return fail_unlistable(state, dataset, "no agent can read such a source");
     };
     let can_read = |name: &&String| {
@@ -56,23 +56,24 @@ pub(crate) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
             && source.is_granted_to(name, inputs.clusters, inputs.scope())
     };
     // Prefer the agent that made the last pass: its journal saves it from reading the files again.
-    let readers = std::iter::once(&old.executor).chain(&source.cluster).chain(inputs.clusters.keys());
-    let Some(executor) = readers.into_iter().find(can_read).cloned() else {
-        let owner = source.cluster.as_deref().unwrap_or_default();
+    let candidate_clusters =
+        std::iter::once(&old_sources.executor).chain(&source.cluster).chain(inputs.clusters.keys());
+    let Some(executor) = candidate_clusters.into_iter().find(can_read).cloned() else {
+        let source_cluster = source.cluster.as_deref().unwrap_or_default();
         let scope = inputs.scope();
-        let why = if scope.may_use(owner, true) {
-            format!("cluster {owner} is not connected")
+        let why = if scope.may_use(source_cluster, true) {
+            format!("cluster {source_cluster} is not connected")
         } else {
             scope.refusal(source.cluster.as_deref())
         };
         return fail_unlistable(state, dataset, &why);
     };
     let is_verification = matches!(state.action, MigrateAction::VerifyOldSource(_));
-    if is_verification && old.root.is_empty() {
+    if is_verification && old_sources.root.is_empty() {
         return state.fail(Reason::NotChecked, "the record of what was cut over was deleted with its Storage");
     }
     // For an undo, an agent that is too old to compare sources counts the files in an ordinary dry run instead.
-    let compares = is_verification
+    let compares_sources = is_verification
         || inputs
             .clusters
             .get(&executor)
@@ -88,7 +89,7 @@ pub(crate) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
     work.target = Endpoint { filter: Default::default(), ..mirror };
     if let Some(pass) = &mut work.pass {
         pass.dry_run = true;
-        pass.comparison = compares.then(|| Comparison { root: is_verification.then_some(old.root) });
+        pass.comparison = compares_sources.then(|| Comparison { root: is_verification.then_some(old_sources.root) });
     }
     state.wait(format!("waiting until {} has listed {}", route.executor, names(dataset)));
     Next::Assign(route.executor, Box::new(work))
@@ -121,7 +122,7 @@ pub(crate) fn ended(state: &mut State<'_>, report: &MigrateReport) -> Next {
     }
     let files_now = result.changes.at_source();
     let files_at_cutover = recorded(&state.known, cutover).files;
-    let lost = Changes {
+    let losses = Changes {
         removed: files_at_cutover.saturating_sub(files_now),
         previous_files: files_at_cutover,
         ..Changes::default()
@@ -130,12 +131,12 @@ pub(crate) fn ended(state: &mut State<'_>, report: &MigrateReport) -> Next {
         let problem =
             format!("the old source {} is empty, and had {files_at_cutover} files at the cutover", names(dataset));
         refuse_undo(state, dataset, Reason::SourceEmpty, &problem, "mount or restore it and try again")
-    } else if lost.removes_too_many(state.inputs.operation.spec.max_delete) {
+    } else if losses.removes_too_many(state.inputs.operation.spec.max_delete) {
         let problem = format!(
             "the old source {} has {files_now} of the {files_at_cutover} files that were cut over",
             names(dataset)
         );
-        let remedy = format!("to go back all the same, use --max-delete {}", lost.removed);
+        let remedy = format!("to go back all the same, use --max-delete {}", losses.removed);
         refuse_undo(state, dataset, Reason::TooManyDeletions, &problem, &remedy)
     } else {
         Next::Continue
@@ -149,25 +150,25 @@ fn verified(state: &mut State<'_>, dataset: &Dataset, cutover: &Cutover, result:
     state.status.changes = Some(result.changes);
     state.status.operation.report = result.files.clone().non_empty();
     let source = names(dataset);
-    let time = cutover.time;
-    let name = &state.inputs.operation.metadata.name;
+    let cutover_time = cutover.time;
+    let operation_name = &state.inputs.operation.metadata.name;
     let remark = result.files.remark();
     let account = Account::of_report(compared + unchanged, &result.files);
-    let allowed = recorded(&state.known, cutover).left_out;
-    let left_out = LeftOutEntries::of(&result.files);
-    let allows_any = matches!(state.action, MigrateAction::VerifyOldSource(options) if options.allow_left_out);
+    let left_out_at_cutover = recorded(&state.known, cutover).left_out;
+    let left_out_now = LeftOutEntries::of(&result.files);
+    let allows_any_left_out = matches!(state.action, MigrateAction::VerifyOldSource(options) if options.allow_left_out);
     if !result.changes.is_empty() {
         let message = format!(
-            "the old source {source} has been written to since the cutover at {time:.0}: {added} added, {changed} changed, \
-             {removed} removed; the dataset does not have these changes, so stop the writers and copy what is needed to {}; \
-             see `fluvial op report {name}`",
+            "the old source {source} has been written to since the cutover at {cutover_time:.0}: {added} added, \
+             {changed} changed, {removed} removed; the dataset does not have these changes, so stop the writers and \
+             copy what is needed to {}; see `fluvial op report {operation_name}`",
             cutover.source.mount_point
         );
         state.fail(Reason::SourceChanged, &message)
-    } else if account.lacking() > left_out.count {
+    } else if account.lacking() > left_out_now.count {
         state.fail(Reason::NotChecked, &format!("not all of the old source {source} could be checked{remark}"))
-    } else if !allows_any && !allowed.covers(&left_out) {
-        let recorded_text = match allowed.count {
+    } else if !allows_any_left_out && !left_out_at_cutover.covers(&left_out_now) {
+        let recorded_text = match left_out_at_cutover.count {
             0 => "the cutover has recorded none".to_owned(),
             count => format!("they are not the {count} that the cutover left out"),
         };
@@ -178,7 +179,7 @@ fn verified(state: &mut State<'_>, dataset: &Dataset, cutover: &Cutover, result:
         state.fail(Reason::LeftOut, &message)
     } else {
         let files = count(account.equal, "file", "files");
-        let verdict = account.qualify(&format!("is as it was cut over at {time:.0}"));
+        let verdict = account.qualify(&format!("is as it was cut over at {cutover_time:.0}"));
         let message = format!("the old source {source} {verdict} ({files}, {} of them read)", number(compared));
         state.finish(OperationPhase::Complete, Reason::Verified, &message)
     }

@@ -25,14 +25,15 @@ pub(crate) fn begin(state: &mut State<'_>) -> Next {
         return state.cancel(STOPPED_RELOCATION);
     }
     // Wait one step until the switch is stored, because the hub restricts assignments according to the stored dataset.
-    if inputs.operation.status.as_ref().is_none_or(|status| status.passes.result.is_none()) {
+    let is_switch_stored = inputs.operation.status.as_ref().is_some_and(|status| status.passes.result.is_some());
+    if !is_switch_stored {
         return state.wait("waiting to relocate the tables".to_owned());
     }
-    let place = inputs.dataset.and_then(|dataset| {
+    let cutover_target = inputs.dataset.and_then(|dataset| {
         let cutover = dataset.cutover()?;
         Some((dataset, cutover, inputs.storages.get(&cutover.storage)?, Uri::parse(&cutover.source.mount_point).ok()?))
     });
-    let Some((dataset, cutover, target, uri)) = place else {
+    let Some((dataset, cutover, target, uri)) = cutover_target else {
         return fail(state, "the dataset no longer reads from its Storage");
     };
     if let Some(copy) = state.known.homes.iter().find(|copy| is_mirror(cutover, copy)).cloned()

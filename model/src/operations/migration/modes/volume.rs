@@ -81,21 +81,18 @@ pub(crate) fn ended(state: &mut State<'_>, cluster: &str, work: &MigrateWork, re
     accounts::record(state, work, report);
     let result = report.result.as_deref().cloned().unwrap_or_default();
     rules::remarks(&result.changes, result.stopped_by).into_iter().for_each(|remark| state.note(remark));
-    let leftovers = synced_claims::end(state, cluster, work, report);
+    let leftover_check = synced_claims::end(state, cluster, work, report);
     let Some(version) = report.version.as_ref().filter(|_| report.phase == MigratePhase::Done) else {
         let (reason, message) = mirror::why_incomplete(state, work, report);
         return state.fail(reason, &message);
     };
     let expects_files = state.inputs.dataset.is_some_and(rescan::expects_files) && state.status.version.is_none();
-    if version.totals.files == 0
-        && expects_files
-        && !state.action.mirror().allow_empty
-        && !state.action.sync().no_delete
-    {
+    let accepts_empty_source = state.action.mirror().allow_empty || state.action.sync().no_delete;
+    if version.totals.files == 0 && expects_files && !accepts_empty_source {
         return state.fail(Reason::SourceEmpty, &format!("{UNEXPECTEDLY_EMPTY}, or sync with --allow-empty"));
     }
     accounts::advise_exact_mirror(state);
-    if let Err(why) = leftovers {
+    if let Err(why) = leftover_check {
         return state.fail(Reason::ForeignFiles, &why);
     }
     state.status.root = Some(version.root.clone());

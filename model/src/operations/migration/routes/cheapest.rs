@@ -30,18 +30,19 @@ pub(crate) fn route(
     sources: &[Source],
     target: &Storage,
 ) -> Result<Route, NoRoute> {
-    let first = default_route(state, prices, sources, target)?;
-    let others = sources.iter().filter(|source| **source != first.source && is_as_good(state, source, target));
-    let others: Vec<Route> =
-        others.filter_map(|source| default_route(state, prices, slice::from_ref(source), target).ok()).collect();
-    let (mut best, mut best_rate) = by_best_agent(state, prices, first, target);
-    let mut passed_over = Vec::new();
+    let first_route = default_route(state, prices, sources, target)?;
+    let other_sources =
+        sources.iter().filter(|source| **source != first_route.source && is_as_good(state, source, target));
+    let other_routes: Vec<Route> =
+        other_sources.filter_map(|source| default_route(state, prices, slice::from_ref(source), target).ok()).collect();
+    let (mut best_route, mut best_rate) = by_best_agent(state, prices, first_route, target);
+    let mut rejections = Vec::new();
     // Skip routes that only assume that another machine has the same files at the same path.
-    let is_sure = |route: &Route| route.relay.is_some() || route.source.reached_by(&route.executor);
-    for other in others.into_iter().filter(is_sure) {
-        let (mut other, mut other_rate) = by_best_agent(state, prices, other, target);
+    let surely_reaches_source = |route: &Route| route.relay.is_some() || route.source.reached_by(&route.executor);
+    for other_route in other_routes.into_iter().filter(surely_reaches_source) {
+        let (mut other_route, mut other_rate) = by_best_agent(state, prices, other_route, target);
         if other_rate < best_rate {
-            std::mem::swap(&mut best, &mut other);
+            std::mem::swap(&mut best_route, &mut other_route);
             std::mem::swap(&mut best_rate, &mut other_rate);
         }
         let price = if other_rate.is_unknown {
@@ -49,10 +50,11 @@ pub(crate) fn route(
         } else {
             format!("{:.4} per GB", other_rate.per_gb)
         };
-        passed_over.push(format!("not cheaper: from {} by {}, at {price}", other.source.what, other.executor));
+        rejections
+            .push(format!("not cheaper: from {} by {}, at {price}", other_route.source.what, other_route.executor));
     }
-    best.reasons.extend(passed_over);
-    Ok(best)
+    best_route.reasons.extend(rejections);
+    Ok(best_route)
 }
 
 /// The default route, before other sources and agents are compared by price: through the relay that the user has named,
@@ -72,54 +74,57 @@ fn default_route(
     private_stores::choose(state, sources, target)
 }
 
-/// Returns the route `usual` with its price, or a cheaper route from the same source that is run by an agent near the
+/// Returns `usual_route` with its price, or a cheaper route from the same source that is run by an agent near the
 /// source or the target.
-fn by_best_agent(state: &State<'_>, prices: &Prices<'_>, usual: Route, target: &Storage) -> (Route, Rate) {
-    let source = usual.source.clone();
-    let mut rate = prices.rate(&usual, target);
+fn by_best_agent(state: &State<'_>, prices: &Prices<'_>, usual_route: Route, target: &Storage) -> (Route, Rate) {
+    let source = usual_route.source.clone();
+    let mut best_rate = prices.rate(&usual_route, target);
 
     // A relay that the user has named is never replaced.
-    if usual.relay.as_ref().is_some_and(|relay| relay.cluster == state.inputs.operation.spec.through) {
-        return (usual, rate);
+    if usual_route.relay.as_ref().is_some_and(|relay| relay.cluster == state.inputs.operation.spec.through) {
+        return (usual_route, best_rate);
     }
 
     // Try each agent that is near one of the two ends, reaches both, and may use the target's Secrets.
-    let mut ends = prices.sites.of_source(&source);
-    ends.push(prices.sites.of_target(target, &usual.executor));
-    let mut best = usual;
+    let mut end_sites = prices.sites.of_source(&source);
+    end_sites.push(prices.sites.of_target(target, &usual_route.executor));
+    let mut best_route = usual_route;
     let has_private_store = !private_stores::found(state).is_empty() || route::is_service(target);
     for (name, cluster) in prices.sites.clusters {
         let agent = prices.sites.of_agent(name);
-        let is_near = ends.iter().any(|end| end.is_known() && (end.cluster == *name || end.is_in(&agent.cloud)));
+        let is_near = end_sites.iter().any(|end| end.is_known() && (end.cluster == *name || end.is_in(&agent.cloud)));
         let mut secret_clusters =
             target.spec.encrypt_options.iter().map(|option| &option.value_from.secret_key_ref.cluster);
         if !is_near
             || has_private_store
             || !source.reached_by(name)
-            || secret_clusters.any(|keeper| !keeper.is_empty() && keeper != name)
+            || secret_clusters.any(|secret_cluster| !secret_cluster.is_empty() && secret_cluster != name)
         {
             continue;
         }
-        let read_there = Source { cluster: Some(name.clone()), ..source.clone() };
+        let source_in_cluster = Source { cluster: Some(name.clone()), ..source.clone() };
         let only_this_cluster = BTreeMap::from([(name.clone(), cluster.clone())]);
-        let Ok(candidate) = route::direct(&[read_there], target, &only_this_cluster, state.inputs.scope()) else {
+        let Ok(candidate) = route::direct(&[source_in_cluster], target, &only_this_cluster, state.inputs.scope())
+        else {
             continue;
         };
-        let reasons =
-            vec![format!("chosen: push from {} by {name}, which costs less than by {}", source.what, best.executor)];
+        let reasons = vec![format!(
+            "chosen: push from {} by {name}, which costs less than by {}",
+            source.what, best_route.executor
+        )];
         let candidate = Route { name: "push", source: source.clone(), reasons, ..candidate };
         let candidate_rate = prices.rate(&candidate, target);
-        if !candidate_rate.is_unknown && (rate.is_unknown || candidate_rate.per_gb < rate.per_gb) {
-            best = candidate;
-            rate = candidate_rate;
+        if !candidate_rate.is_unknown && (best_rate.is_unknown || candidate_rate.per_gb < best_rate.per_gb) {
+            best_route = candidate;
+            best_rate = candidate_rate;
         }
     }
     // The route is not really local if the bytes travel: the cluster that lists a bucket may be far from the bucket.
-    if best.name == "local" && rate.travels {
-        best.name = if source.endpoints.iter().all(|endpoint| endpoint.uri.is_local()) { "push" } else { "pull" };
-        best.reasons.iter_mut().take(1).for_each(|chosen| *chosen = chosen.replacen("local", best.name, 1));
+    if best_route.name == "local" && best_rate.travels {
+        best_route.name = if source.endpoints.iter().all(|endpoint| endpoint.uri.is_local()) { "push" } else { "pull" };
+        best_route.reasons.iter_mut().take(1).for_each(|reason| *reason = reason.replacen("local", best_route.name, 1));
     }
-    (best, rate)
+    (best_route, best_rate)
 }
 
 /// Whether `source` may replace the default source if it is cheaper. It must have the whole version with its object
@@ -135,12 +140,12 @@ fn is_as_good(state: &State<'_>, source: &Source, target: &Storage) -> bool {
     let Some(copy) = state.known.homes.iter().find(is_this_source) else {
         return state.known.is_scanned() && state.chosen.is_none();
     };
-    let is_updated =
+    let updates_copy =
         |peer: &Peer<'_>| !peer.migration.spec.common.dry_run && peer.migration.target() == Some(copy.storage.as_str());
-    let is_itself = copy.is_in(target) && !state.inputs.operation.spec.mode.makes_new_copy();
+    let is_target_copy = copy.is_in(target) && !state.inputs.operation.spec.mode.makes_new_copy();
     source.root.as_ref().is_some_and(|root| copy.holds_whole(root))
         && copy.keeping.replaced_by.is_none()
-        && !(copy.mirror && (is_itself || state.inputs.peers.iter().any(is_updated)))
+        && !(copy.mirror && (is_target_copy || state.inputs.peers.iter().any(updates_copy)))
         && !loses_attributes(state, &source.endpoints, target)
 }
 
@@ -187,25 +192,27 @@ pub(crate) fn onward(
 /// A pass waits only for operations with a running pass. A waiting operation has none, so two operations never wait for
 /// each other.
 pub(crate) fn reason_to_wait(state: &State<'_>, prices: &Prices<'_>, rate: Rate, target: &Storage) -> Option<String> {
-    let own = state.inputs.operation;
+    let own_operation = state.inputs.operation;
     let copies_once = |operation: &DataMigrate| {
         matches!(operation.spec.mode, MigrateMode::Copy | MigrateMode::Sync)
             && operation.spec.from.dataset.is_some()
             && operation.spec.follow.is_none()
-            && !own.spec.copy.keeps_more_than_version()
+            && !own_operation.spec.copy.keeps_more_than_version()
             && !operation.spec.common.dry_run
     };
-    let running = state.inputs.peers.iter().filter(|peer| peer.is_running).map(|peer| peer.migration);
-    let mut copying = running.filter(|peer| {
-        copies_once(own)
+    let running_peers = state.inputs.peers.iter().filter(|peer| peer.is_running).map(|peer| peer.migration);
+    let mut copying_peers = running_peers.filter(|peer| {
+        copies_once(own_operation)
             && copies_once(peer)
-            && peer.spec.version == own.spec.version
+            && peer.spec.version == own_operation.spec.version
             && peer.phase() != OperationPhase::Paused
     });
-    copying.find_map(|peer| {
+    copying_peers.find_map(|peer| {
         let name = &peer.metadata.name;
         let storage = peer.target()?;
-        let (_, onward) = onward(state, prices, state.inputs.storages.get(storage)?, target)?;
-        prices.saves(rate, onward).then(|| format!("waits for {name}, whose copy in {storage} will be cheaper to read"))
+        let (_, onward_rate) = onward(state, prices, state.inputs.storages.get(storage)?, target)?;
+        prices
+            .saves(rate, onward_rate)
+            .then(|| format!("waits for {name}, whose copy in {storage} will be cheaper to read"))
     })
 }

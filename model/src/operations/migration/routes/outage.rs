@@ -43,31 +43,38 @@ pub(crate) fn readable(state: &State<'_>, sources: &[Source]) -> Vec<Source> {
 /// Whether a pass has given up on the copy that it was reading. If so, records that copy, so that the next pass reads
 /// another.
 pub(crate) fn fails_over(state: &mut State<'_>, work: &MigrateWork, report: &MigrateReport) -> bool {
-    let from = state.status.plan.as_ref().map(|plan| name(&work.sources, &plan.from_cluster));
-    let from = from
-        .filter(|from| failure(report).0 == Reason::CopyUnreadable && !state.status.passes.unreadable.contains(from));
-    state.status.passes.unreadable.extend(from.clone());
-    from.is_some()
+    let Some(plan) = &state.status.plan else { return false };
+    let copy_name = name(&work.sources, &plan.from_cluster);
+    if failure(report).0 != Reason::CopyUnreadable || state.status.passes.unreadable.contains(&copy_name) {
+        return false;
+    }
+    state.status.passes.unreadable.push(copy_name);
+    true
 }
 
 /// Records the problem that blocks a pass. A follower keeps showing its earlier failure until a pass succeeds.
-pub(crate) fn note_problem(state: &mut State<'_>, cluster: &str, work: &MigrateWork, reported: Option<&Problem>) {
+pub(crate) fn note_problem(
+    state: &mut State<'_>,
+    cluster: &str,
+    work: &MigrateWork,
+    reported_problem: Option<&Problem>,
+) {
     let inputs = state.inputs;
     let status = &mut state.status;
     let relay = work.relay.as_ref().map(|relay| relay.cluster.as_str());
     let mut agents = relay.into_iter().chain([cluster]).filter_map(|name| inputs.clusters.get(name));
     let unreachable_agent = agents.clone().find(|agent| agent.state() == ClusterState::Unreachable);
     let last_pass_failed = status.follow.as_ref().is_some_and(|follow| follow.failures > 0);
-    let earlier = if last_pass_failed { status.operation.problem.clone() } else { None };
+    let earlier_problem = if last_pass_failed { status.operation.problem.clone() } else { None };
     if let Some(agent) = unreachable_agent.or(agents.next_back()) {
-        hold_up::record(&mut status.operation, agent, reported, inputs.now);
+        hold_up::record(&mut status.operation, agent, reported_problem, inputs.now);
     }
-    status.operation.problem = status.operation.problem.take().or(earlier);
+    status.operation.problem = status.operation.problem.take().or(earlier_problem);
     if let Some(agent) = unreachable_agent {
         status.operation.message = hold_up::silent_agent(&agent.metadata.name);
     }
     if work.root.is_none()
-        && let Some(problem) = reported
+        && let Some(problem) = reported_problem
     {
         doubt_source(state, &problem.reason);
     }

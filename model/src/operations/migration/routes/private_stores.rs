@@ -43,16 +43,18 @@ pub(crate) fn to_probe(state: &State<'_>, route: &Route, target: &Storage) -> En
         return Ends::default();
     }
     let private_ends = found(state);
-    let has_route = |private| {
-        route::choose_around(private, slice::from_ref(source), target, state.inputs.clusters, state.inputs.scope())
+    let has_route_around = |avoided_ends| {
+        route::choose_around(avoided_ends, slice::from_ref(source), target, state.inputs.clusters, state.inputs.scope())
             .is_ok()
     };
     let is_foreign = |cluster: &String| !cluster.is_empty() && cluster != executor;
     let is_routed_here = !target.metadata.name.is_empty() || state.inputs.operation.target_claim().is_some();
     let reads_foreign_store = source.cluster.as_ref().is_some_and(is_foreign) && source.reached_by(executor);
     Ends {
-        source: is_routed_here && reads_foreign_store && has_route(Ends { source: true, ..private_ends }),
-        target: is_routed_here && is_foreign(&target.spec.cluster) && has_route(Ends { target: true, ..private_ends }),
+        source: is_routed_here && reads_foreign_store && has_route_around(Ends { source: true, ..private_ends }),
+        target: is_routed_here
+            && is_foreign(&target.spec.cluster)
+            && has_route_around(Ends { target: true, ..private_ends }),
     }
 }
 

@@ -43,10 +43,11 @@ fn relayed_route(
     if target.spec.cluster != through {
         return written_by(&target.spec.cluster);
     }
-    let others = clusters.keys().filter(|name| *name != through && is_open_to_all(target));
-    let routes = others.filter_map(|name| written_by(name).ok()).map(|route| (prices.rate(&route, target), route));
-    let best = routes.reduce(|best, other| if other.0 < best.0 { other } else { best });
-    best.map(|(_, route)| route).ok_or_else(|| {
+    let other_clusters = clusters.keys().filter(|name| *name != through && is_open_to_all(target));
+    let rated_routes =
+        other_clusters.filter_map(|name| written_by(name).ok()).map(|route| (prices.rate(&route, target), route));
+    let cheapest_route = rated_routes.reduce(|best, other| if other.0 < best.0 { other } else { best });
+    cheapest_route.map(|(_, route)| route).ok_or_else(|| {
         let why = format!(
             "a relay needs two clusters, but {} belongs to {through} too, and no other cluster can write to it",
             target.spec.uri
@@ -80,22 +81,25 @@ pub(crate) fn suggestion(
     traffic: &Traffic,
 ) -> Option<String> {
     let spec = &state.inputs.operation.spec;
-    let applies = spec.common.dry_run
+    let could_relay = spec.common.dry_run
         && matches!(spec.mode, MigrateMode::Sync | MigrateMode::Cutover)
         && !spec.copy.server_side
         && spec.copy.restore_archived.is_none()
         && direct.relay.is_none()
         && direct.source.endpoints.iter().all(|endpoint| !endpoint.is_home);
-    let percent = traffic.relayed_percent.filter(|_| applies)?;
+    if !could_relay {
+        return None;
+    }
+    let percent = traffic.relayed_percent?;
     let cost_of = |route: &Route| {
         let share = |leg: &Leg| if leg.kind == LegKind::Relay { percent as f64 / 100.0 } else { 1.0 };
         prices.legs(route, target, traffic).iter().map(|leg| Some(leg.cost? * share(leg))).sum::<Option<f64>>()
     };
     let direct_cost = cost_of(direct).filter(|cost| *cost > 0.0)?;
-    let relayed = state.inputs.clusters.keys().filter_map(|through| {
+    let relay_costs = state.inputs.clusters.keys().filter_map(|through| {
         Some((through, cost_of(&relayed_route(state, prices, through, &direct.source, target).ok()?)?))
     });
-    let (through, cost) = relayed.min_by(|(_, one), (_, other)| one.total_cmp(other))?;
+    let (through, cost) = relay_costs.min_by(|(_, one), (_, other)| one.total_cmp(other))?;
     (cost <= direct_cost * WORTHWHILE).then(|| {
         format!(
             "by a sample of the files, --through {through} would send about {percent}% of the bytes, and save about {}",
