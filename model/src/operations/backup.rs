@@ -209,17 +209,17 @@ fn begin(inputs: &Inputs<'_>, mut status: DataBackupStatus) -> Plan {
     // Wait until the dataset has been scanned, then choose the version to save.
     let mut dataset_status = dataset.status.clone().unwrap_or_default();
     let reads_sources = spec.version.is_empty() && dataset_status.rollback.is_none();
-    if (reads_sources && dataset_status.observed_generation != dataset.metadata.generation)
-        || dataset_status.root.is_none()
-    {
+    let is_spec_unscanned = dataset_status.observed_generation != dataset.metadata.generation;
+    if (reads_sources && is_spec_unscanned) || dataset_status.root.is_none() {
         status.operation.wait(unlisted::waiting_message(&dataset_status));
         return Plan { status, assignment: None, dataset: None };
     }
-    let chosen = match chosen_version::choose(dataset, inputs.storages, &spec.version, status.version, inputs.now) {
-        Ok(chosen) => chosen,
-        Err((reason, message)) => return fail(status, reason, message),
-    };
-    status.version = chosen.as_ref().map(|chosen| chosen.version.number);
+    let version_to_save =
+        match chosen_version::choose(dataset, inputs.storages, &spec.version, status.version, inputs.now) {
+            Ok(version_to_save) => version_to_save,
+            Err((reason, message)) => return fail(status, reason, message),
+        };
+    status.version = version_to_save.as_ref().map(|version_to_save| version_to_save.version.number);
     // If a copy may be read, a scan must first confirm that it is current. Without a copy, the backup reads the sources
     // directly and needs no scan.
     if reads_sources
@@ -230,13 +230,15 @@ fn begin(inputs: &Inputs<'_>, mut status: DataBackupStatus) -> Plan {
         return Plan {
             status,
             assignment: None,
-            dataset: Some(dataset_status).filter(|next| dataset.status.as_ref() != Some(next)),
+            dataset: Some(dataset_status).filter(|updated_status| dataset.status.as_ref() != Some(updated_status)),
         };
     }
 
     // Choose where to read and which agent runs the backup, and wait until it can start.
-    let (bytes_total, files_total, sources) = match chosen {
-        Some(chosen) => (chosen.version.bytes, chosen.version.files, chosen.sources),
+    let (bytes_total, files_total, sources) = match version_to_save {
+        Some(version_to_save) => {
+            (version_to_save.version.bytes, version_to_save.version.files, version_to_save.sources)
+        }
         None => (dataset_status.total_bytes, dataset_status.files, sources_to_save(dataset, inputs.storages)),
     };
     let route = match route(&sources, repository, inputs.clusters, Scope::of(inputs.grants, &inputs.operation.metadata))
@@ -269,7 +271,7 @@ fn begin(inputs: &Inputs<'_>, mut status: DataBackupStatus) -> Plan {
         return finish(inputs, status, OperationPhase::Complete, Reason::DryRun, "planned only: nothing was written");
     }
     // In a damaged repository, the older snapshots may be the only ones that can be restored.
-    let keeps_all = repository.is_retention_paused() || damage::distrust(repository).is_some();
+    let keeps_all_snapshots = repository.is_retention_paused() || damage::distrust(repository).is_some();
     let work = BackupWork {
         dataset: DatasetKey {
             namespace: dataset.metadata.namespace.clone(),
@@ -282,7 +284,7 @@ fn begin(inputs: &Inputs<'_>, mut status: DataBackupStatus) -> Plan {
         root: route.source.root.clone(),
         sources: with_all_links(&route.source.endpoints, route.source.root.is_some()),
         catalog: catalog(dataset, inputs.placements),
-        retention: if keeps_all { None } else { repository.spec.retention.clone() },
+        retention: if keeps_all_snapshots { None } else { repository.spec.retention.clone() },
         check: spec.check,
         expects_files: route.source.root.is_none() && rescan::expects_files(dataset),
         folders: match route.source.root {
@@ -376,19 +378,16 @@ fn running(inputs: &Inputs<'_>, mut status: DataBackupStatus, cluster: &str, wor
     {
         // Try to continue from another source. Little work is lost, because the repository keeps the data written so
         // far.
-        let mut restarted = status.clone();
-        if let Some(scan) = &mut restarted.operation.scan {
+        let mut restart_status = status.clone();
+        if let Some(scan) = &mut restart_status.operation.scan {
             // Mark the earlier scan as fresh. Otherwise `begin` would discard an old scan and request a new one, and
             // the backup could switch to a newer version.
             scan.answered_time = Some(inputs.now);
         }
-        let restarted = begin(inputs, restarted);
-        if restarted
-            .assignment
-            .as_ref()
-            .is_some_and(|(_, work)| !reads_place_with_outage(dataset, work, inputs.storages))
-        {
-            return restarted;
+        let restart_plan = begin(inputs, restart_status);
+        let new_assignment = restart_plan.assignment.as_ref();
+        if new_assignment.is_some_and(|(_, new_work)| !reads_place_with_outage(dataset, new_work, inputs.storages)) {
+            return restart_plan;
         }
     }
     let Some(executor) = inputs.clusters.get(cluster) else {
@@ -417,47 +416,55 @@ fn running(inputs: &Inputs<'_>, mut status: DataBackupStatus, cluster: &str, wor
     let problem = report.problem.as_ref();
     status.operation.record_progress(Reason::BackingUp, &report.progress, problem);
 
-    // The agent has written a snapshot: record it, and compose the final message.
     if let Some(written) = report.written.as_ref().or(report.incomplete.as_deref()) {
-        status.bytes_read = written.bytes_read;
-        status.forgotten = written.forgotten;
-        status.check_problems.clone_from(&written.check_problems);
-        let id: String = written.snapshot.id.chars().take(8).collect();
-        let mut message = format!("snapshot {id}");
-        message.extend(status.version.map(|number| format!(" of version {number}")));
-        if !written.remark.is_empty() {
-            message.push_str(&format!("; {}", written.remark));
-        }
-        if let Some(repository) = inputs.repository.filter(|repository| repository.is_retention_paused()) {
-            message += &format!("; {}", retention_paused(repository));
-        }
-        let operation = &mut status.operation;
-        if work.root.is_some()
-            && let Some(remark) = operation.scan.as_ref().and_then(|scan| scan.remark.as_ref())
-        {
-            message += &format!("; {remark}");
-        }
-        // A backup that read a copy also lacks the files that the scan left out, so it keeps the scan's report.
-        let scan_report = if work.root.is_some() { operation.report.take() } else { None };
-        operation.report = written.files.clone().or(scan_report);
-        message.extend(operation.report.iter().map(Summary::remark));
-        status.snapshot = Some(written.snapshot.clone());
-
-        // Despite the snapshot, the backup fails if the repository is damaged or some files could not be saved.
-        let problems = written.check_problems.as_ref().filter(|problems| !problems.is_empty());
-        let found_now = problems.map(|problems| format!("the check found: {}", problems.join("; ")));
-        let plan = if let Some(why) = found_now.or_else(|| damage::distrust(inputs.repository?)) {
-            finish(inputs, status, OperationPhase::Failed, Reason::Damaged, &format!("{message}; {why}"))
-        } else if written.files.as_ref().is_some_and(|files| files.failed > 0) {
-            finish(inputs, status, OperationPhase::Failed, Reason::Incomplete, &message)
-        } else {
-            finish(inputs, status, OperationPhase::Complete, Reason::BackedUp, &message)
-        };
+        let plan = finish_with_snapshot(inputs, status, &work, written);
         return Plan { dataset: dataset.and_then(|dataset| with_snapshot(dataset, written)), ..plan };
     }
     match problem.filter(|problem| !problem.retrying) {
         Some(problem) => finish(inputs, status, OperationPhase::Failed, problem.reason.clone(), &problem.message),
         None => keep_assigned(status),
+    }
+}
+
+/// Ends a backup whose agent has written a snapshot: records the snapshot, and composes the final message.
+fn finish_with_snapshot(
+    inputs: &Inputs<'_>,
+    mut status: DataBackupStatus,
+    work: &BackupWork,
+    written: &WrittenSnapshot,
+) -> Plan {
+    status.bytes_read = written.bytes_read;
+    status.forgotten = written.forgotten;
+    status.check_problems.clone_from(&written.check_problems);
+    let short_id: String = written.snapshot.id.chars().take(8).collect();
+    let mut message = format!("snapshot {short_id}");
+    message.extend(status.version.map(|number| format!(" of version {number}")));
+    if !written.remark.is_empty() {
+        message.push_str(&format!("; {}", written.remark));
+    }
+    if let Some(repository) = inputs.repository.filter(|repository| repository.is_retention_paused()) {
+        message += &format!("; {}", retention_paused(repository));
+    }
+    let reads_copy = work.root.is_some();
+    let operation = &mut status.operation;
+    if reads_copy && let Some(remark) = operation.scan.as_ref().and_then(|scan| scan.remark.as_ref()) {
+        message += &format!("; {remark}");
+    }
+    // A backup that read a copy also lacks the files that the scan left out, so it keeps the scan's report.
+    let scan_report = if reads_copy { operation.report.take() } else { None };
+    operation.report = written.files.clone().or(scan_report);
+    message.extend(operation.report.iter().map(Summary::remark));
+    status.snapshot = Some(written.snapshot.clone());
+
+    // Despite the snapshot, the backup fails if the repository is damaged or some files could not be saved.
+    let check_problems = written.check_problems.as_ref().filter(|check_problems| !check_problems.is_empty());
+    let new_damage = check_problems.map(|check_problems| format!("the check found: {}", check_problems.join("; ")));
+    if let Some(why) = new_damage.or_else(|| damage::distrust(inputs.repository?)) {
+        finish(inputs, status, OperationPhase::Failed, Reason::Damaged, &format!("{message}; {why}"))
+    } else if written.files.as_ref().is_some_and(|files| files.failed > 0) {
+        finish(inputs, status, OperationPhase::Failed, Reason::Incomplete, &message)
+    } else {
+        finish(inputs, status, OperationPhase::Complete, Reason::BackedUp, &message)
     }
 }
 

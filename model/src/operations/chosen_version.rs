@@ -19,9 +19,9 @@ pub(crate) struct Chosen {
 
 /// Chooses the version that an operation copies. Returns `None` if it simply copies the sources' current contents.
 ///
-/// A non-empty `reference` names the version. `resolved` is the number that it named in an earlier step, and takes
-/// precedence because a tag may move. An empty `reference` means the version that the dataset is rolled back to, or the
-/// current version if only caches have it.
+/// A non-empty `reference` names the version. `resolved_number` is the number that it named in an earlier step, and
+/// takes precedence because a tag may move. An empty `reference` means the version that the dataset is rolled back to,
+/// or the current version if only caches have it.
 ///
 /// # Errors
 /// The reason and message with which the operation fails.
@@ -29,7 +29,7 @@ pub(crate) fn choose(
     dataset: &Dataset,
     storages: &BTreeMap<String, Storage>,
     reference: &str,
-    resolved: Option<u64>,
+    resolved_number: Option<u64>,
     now: Timestamp,
 ) -> Result<Option<Chosen>, (Reason, String)> {
     let Some(status) = &dataset.status else { return Ok(None) };
@@ -37,10 +37,10 @@ pub(crate) fn choose(
         ("", None) if is_only_cached(status) => status.version.to_string(),
         ("", None) => return Ok(None),
         ("", Some(rollback)) => rollback.version.to_string(),
-        _ => resolved.map_or_else(|| reference.to_owned(), |number| number.to_string()),
+        _ => resolved_number.map_or_else(|| reference.to_owned(), |number| number.to_string()),
     };
-    let unknown = |why| (Reason::NoSuchVersion, format!("dataset \"{}\" {why}", dataset.metadata.name));
-    let version = status.resolve_at(&reference, now).map_err(unknown)?.clone();
+    let no_such_version = |why| (Reason::NoSuchVersion, format!("dataset \"{}\" {why}", dataset.metadata.name));
+    let version = status.resolve_at(&reference, now).map_err(no_such_version)?.clone();
     let mut sources =
         version.root.parse().map(|root| reads::sources_or_caches(dataset, storages, root)).unwrap_or_default();
     if sources.is_empty() {

@@ -40,27 +40,28 @@ pub struct QueuedOperation<'a> {
 }
 
 /// Decides which queued operations must wait for a slot, and returns the message for each of them by uid. `running` has
-/// one item per occupied slot, and `max` returns each resource's limit.
+/// one item per occupied slot, and `limit_of` returns each resource's limit.
 pub fn queue_reasons<'a>(
     running: impl IntoIterator<Item = SlotPool<'a>>,
     mut queue: Vec<QueuedOperation<'a>>,
-    max: impl Fn(SlotPool<'a>) -> Option<u32>,
+    limit_of: impl Fn(SlotPool<'a>) -> Option<u32>,
 ) -> BTreeMap<String, String> {
-    let mut taken: BTreeMap<SlotPool<'a>, u32> = BTreeMap::new();
+    let mut slots_taken: BTreeMap<SlotPool<'a>, u32> = BTreeMap::new();
     for pool in running {
-        *taken.entry(pool).or_default() += 1;
+        *slots_taken.entry(pool).or_default() += 1;
     }
-    queue.sort_by_key(|waiting| (Reverse(waiting.priority), waiting.created, waiting.uid));
+    queue.sort_by_key(|operation| (Reverse(operation.priority), operation.created, operation.uid));
     let mut reasons = BTreeMap::new();
-    for waiting in queue {
-        let is_full = |(pool, max): &(SlotPool<'a>, u32)| taken.get(pool).is_some_and(|n| n >= max);
-        if let Some((pool, max)) = waiting.pools.iter().filter_map(|pool| Some((*pool, max(*pool)?))).find(is_full) {
+    for operation in queue {
+        let is_full = |(pool, limit): &(SlotPool<'a>, u32)| slots_taken.get(pool).is_some_and(|slots| slots >= limit);
+        let full_pool = operation.pools.iter().filter_map(|pool| Some((*pool, limit_of(*pool)?))).find(is_full);
+        if let Some((pool, limit)) = full_pool {
             let reason =
-                format!("waiting for a slot: {pool} allows {max} at once, and others are running or queued first");
-            reasons.insert(waiting.uid.to_owned(), reason);
+                format!("waiting for a slot: {pool} allows {limit} at once, and others are running or queued first");
+            reasons.insert(operation.uid.to_owned(), reason);
         } else {
-            for pool in waiting.pools {
-                *taken.entry(pool).or_default() += 1;
+            for pool in operation.pools {
+                *slots_taken.entry(pool).or_default() += 1;
             }
         }
     }

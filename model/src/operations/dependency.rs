@@ -69,26 +69,26 @@ pub enum DependencyState {
     },
 }
 
-/// Decides whether the operation `own` (its kind and name) may start, given that it runs `after` another one. `find`
-/// looks up operations in its namespace.
+/// Decides whether `operation` (its kind and name) may start, given the predecessor that `run_after` names.
+/// `find_operation` looks up operations in its namespace.
 pub fn dependency_state(
-    own: (OperationKind, &str),
-    after: &RunAfter,
+    operation: (OperationKind, &str),
+    run_after: &RunAfter,
     status: &OperationStatus,
-    find: impl Fn(OperationKind, &str) -> Option<Predecessor>,
+    find_operation: impl Fn(OperationKind, &str) -> Option<Predecessor>,
 ) -> DependencyState {
-    let kind = after.kind.as_str();
-    let name = &after.name;
+    let kind = run_after.kind.as_str();
+    let name = &run_after.name;
     let unsatisfiable = |reason, message| DependencyState::Unsatisfiable { reason, message };
 
     // What an earlier step saw: `Some(true)` an unfinished predecessor, `Some(false)` a complete one, `None` none yet.
-    let waiting = status.waits_for_predecessor();
-    if waiting == Some(false) {
+    let was_seen_unfinished = status.waits_for_predecessor();
+    if was_seen_unfinished == Some(false) {
         // The predecessor was seen complete, and may have been deleted since.
         return DependencyState::Satisfied;
     }
-    let Some(predecessor) = find(after.kind, name) else {
-        if waiting == Some(true) {
+    let Some(predecessor) = find_operation(run_after.kind, name) else {
+        if was_seen_unfinished == Some(true) {
             return unsatisfiable(
                 Reason::PredecessorDeleted,
                 format!("{kind} {name} was deleted before it was seen to be complete"),
@@ -109,7 +109,7 @@ pub fn dependency_state(
             unsatisfiable(Reason::PredecessorCancelled, format!("{kind} {name}, which it runs after, was cancelled"))
         }
         OperationPhase::Pending | OperationPhase::Executing | OperationPhase::Paused
-            if has_cycle(own, after, &find) =>
+            if has_cycle(operation, run_after, &find_operation) =>
         {
             unsatisfiable(Reason::RunsAfterItself, format!("{kind} {name} runs after this operation"))
         }
@@ -119,20 +119,20 @@ pub fn dependency_state(
     }
 }
 
-/// Whether the chain of predecessors leads back to `own`.
+/// Whether the chain of predecessors leads back to `operation`.
 fn has_cycle(
-    own: (OperationKind, &str),
-    after: &RunAfter,
-    find: &impl Fn(OperationKind, &str) -> Option<Predecessor>,
+    operation: (OperationKind, &str),
+    run_after: &RunAfter,
+    find_operation: &impl Fn(OperationKind, &str) -> Option<Predecessor>,
 ) -> bool {
-    let mut seen = BTreeSet::new();
-    let mut next = Some(after.clone());
-    while let Some(RunAfter { kind, name, .. }) = next {
-        if (kind, name.as_str()) == own {
+    let mut seen_operations = BTreeSet::new();
+    let mut next_link = Some(run_after.clone());
+    while let Some(RunAfter { kind, name, .. }) = next_link {
+        if (kind, name.as_str()) == operation {
             return true;
         }
-        next = find(kind, &name).and_then(|predecessor| predecessor.run_after);
-        if !seen.insert((kind, name)) {
+        next_link = find_operation(kind, &name).and_then(|predecessor| predecessor.run_after);
+        if !seen_operations.insert((kind, name)) {
             return false;
         }
     }

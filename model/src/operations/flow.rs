@@ -52,26 +52,26 @@ pub fn step(inputs: &Inputs<'_>) -> Plan {
     let mut status = flow.status.clone().unwrap_or_default();
     status.operation.observed_generation = flow.metadata.generation;
     if status.steps.is_empty() {
-        let fresh = |step: &FlowStep| StepStatus { name: step.name.clone(), ..StepStatus::default() };
-        status.steps = flow.spec.steps.iter().map(fresh).collect();
+        let initial_status = |step: &FlowStep| StepStatus { name: step.name.clone(), ..StepStatus::default() };
+        status.steps = flow.spec.steps.iter().map(initial_status).collect();
     }
     try_again(flow, &mut status);
-    let mut next = Plan { status, begin: None, cancel: Vec::new() };
-    if next.status.operation.phase.is_final() {
-        return next;
+    let mut plan = Plan { status, begin: None, cancel: Vec::new() };
+    if plan.status.operation.phase.is_final() {
+        return plan;
     }
-    if next.status.operation.started_time.is_none() {
-        next.status.operation.begin("", String::new(), now);
+    if plan.status.operation.started_time.is_none() {
+        plan.status.operation.begin("", String::new(), now);
     }
-    next.status.operation.phase = OperationPhase::Executing;
+    plan.status.operation.phase = OperationPhase::Executing;
     // A step that ends may start or end others, so repeat until nothing changes.
-    while (0..flow.spec.steps.len()).any(|number| advance(inputs, &mut next, number)) {}
-    if try_again(flow, &mut next.status) {
+    while (0..flow.spec.steps.len()).any(|index| advance(inputs, &mut plan, index)) {}
+    if try_again(flow, &mut plan.status) {
         // The running step that delayed the requested attempt has just ended. The next reconcile starts the attempt.
-        return next;
+        return plan;
     }
-    sum_up(inputs, &mut next.status);
-    next
+    sum_up(inputs, &mut plan.status);
+    plan
 }
 
 /// Undoes the launch of a step because its operation could not be created. If `for_good`, the step fails; otherwise it
@@ -101,9 +101,9 @@ fn try_again(flow: &DataFlow, status: &mut DataFlowStatus) -> bool {
         .collect();
     // Spread the mark to all dependents. No chain of dependencies is longer than the number of steps.
     for _ in 0..needs_rerun.len() {
-        for (number, step) in flow.spec.steps.iter().enumerate() {
+        for (index, step) in flow.spec.steps.iter().enumerate() {
             let index_of = |name: &String| flow.spec.steps.iter().position(|other| other.name == *name);
-            needs_rerun[number] |= step.depends_on.iter().filter_map(index_of).any(|before| needs_rerun[before]);
+            needs_rerun[index] |= step.depends_on.iter().filter_map(index_of).any(|dependency| needs_rerun[dependency]);
         }
     }
     if status.steps.iter().zip(&needs_rerun).any(|(step, rerun)| *rerun && step.phase == StepPhase::Running) {
@@ -123,21 +123,21 @@ fn try_again(flow: &DataFlow, status: &mut DataFlowStatus) -> bool {
 }
 
 /// Advances one step if possible. Returns whether its phase changed.
-fn advance(inputs: &Inputs<'_>, next: &mut Plan, number: usize) -> bool {
+fn advance(inputs: &Inputs<'_>, plan: &mut Plan, step_index: usize) -> bool {
     let flow = inputs.flow;
     let now = inputs.now;
-    let Some(before) = next.status.steps.get(number).cloned() else { return false };
-    let mut after = match before.phase {
-        StepPhase::Pending => pending(inputs, next, number, before.clone()),
-        StepPhase::Running => running(inputs, next, &flow.spec.steps[number], before.clone()),
+    let Some(old_status) = plan.status.steps.get(step_index).cloned() else { return false };
+    let mut new_status = match old_status.phase {
+        StepPhase::Pending => pending(inputs, plan, step_index, old_status.clone()),
+        StepPhase::Running => running(inputs, plan, &flow.spec.steps[step_index], old_status.clone()),
         _ => return false,
     };
-    if after.phase.has_ended() && after.finished_time.is_none() {
-        after.finished_time = Some(now);
+    if new_status.phase.has_ended() && new_status.finished_time.is_none() {
+        new_status.finished_time = Some(now);
     }
-    let changed = after.phase != before.phase;
-    next.status.steps[number] = after;
-    changed
+    let phase_changed = new_status.phase != old_status.phase;
+    plan.status.steps[step_index] = new_status;
+    phase_changed
 }
 
 /// Returns the step with a new phase and message.
@@ -152,109 +152,110 @@ fn is_stopped(flow: &DataFlow) -> bool {
 }
 
 /// Returns the next status of a running step, from its operation's status. If the step times out or the flow is
-/// stopped, adds the operation to `next.cancel`.
+/// stopped, adds the operation to `plan.cancel`.
 ///
 /// A failed step with retries left becomes Pending.
-fn running(inputs: &Inputs<'_>, next: &mut Plan, step: &FlowStep, mut current: StepStatus) -> StepStatus {
-    let key = (step.kind, current.operation.clone());
+fn running(inputs: &Inputs<'_>, plan: &mut Plan, step: &FlowStep, mut step_status: StepStatus) -> StepStatus {
+    let operation_key = (step.kind, step_status.operation.clone());
     // The operation is only being created by this reconcile, so it has no status yet.
-    if next.begin.as_ref().is_some_and(|begin| begin.name == current.operation) {
-        return current;
+    if plan.begin.as_ref().is_some_and(|begin| begin.name == step_status.operation) {
+        return step_status;
     }
-    let Some(status) = inputs.operations.get(&key) else {
-        return with_phase(current, StepPhase::Failed, "its operation was deleted");
+    let Some(operation_status) = inputs.operations.get(&operation_key) else {
+        return with_phase(step_status, StepPhase::Failed, "its operation was deleted");
     };
-    let status: OperationStatus = serde_json::from_value(status.clone()).unwrap_or_default();
-    current.message.clone_from(&status.message);
-    let limit = step.timeout_seconds.zip(current.started_time);
-    let is_late =
-        limit.is_some_and(|(seconds, started)| inputs.now.duration_since(started).as_secs() >= i64::from(seconds));
-    match status.phase {
-        OperationPhase::Complete => with_phase(current, StepPhase::Complete, status.message),
+    let operation_status: OperationStatus = serde_json::from_value(operation_status.clone()).unwrap_or_default();
+    step_status.message.clone_from(&operation_status.message);
+    let timeout_and_start = step.timeout_seconds.zip(step_status.started_time);
+    let has_timed_out = timeout_and_start
+        .is_some_and(|(seconds, started)| inputs.now.duration_since(started).as_secs() >= i64::from(seconds));
+    match operation_status.phase {
+        OperationPhase::Complete => with_phase(step_status, StepPhase::Complete, operation_status.message),
         OperationPhase::Cancelled if is_stopped(inputs.flow) => {
-            with_phase(current, StepPhase::Cancelled, status.message)
+            with_phase(step_status, StepPhase::Cancelled, operation_status.message)
         }
         OperationPhase::Failed | OperationPhase::Cancelled => {
-            current.failures += 1;
-            let why = match status.phase {
-                OperationPhase::Cancelled if is_late => "it took too long, and was stopped".to_owned(),
+            step_status.failures += 1;
+            let why = match operation_status.phase {
+                OperationPhase::Cancelled if has_timed_out => "it took too long, and was stopped".to_owned(),
                 OperationPhase::Cancelled => "its operation was cancelled".to_owned(),
-                _ => format!("{}: {}", status.reason, status.full_message()),
+                _ => format!("{}: {}", operation_status.reason, operation_status.full_message()),
             };
-            let will_retry = current.failures <= step.retries.unwrap_or(0) && !is_stopped(inputs.flow);
-            with_phase(current, if will_retry { StepPhase::Pending } else { StepPhase::Failed }, why)
+            let will_retry = step_status.failures <= step.retries.unwrap_or(0) && !is_stopped(inputs.flow);
+            with_phase(step_status, if will_retry { StepPhase::Pending } else { StepPhase::Failed }, why)
         }
         OperationPhase::Pending | OperationPhase::Executing | OperationPhase::Paused => {
-            if (is_late || is_stopped(inputs.flow)) && !next.cancel.contains(&key) {
-                next.cancel.push(key);
+            if (has_timed_out || is_stopped(inputs.flow)) && !plan.cancel.contains(&operation_key) {
+                plan.cancel.push(operation_key);
             }
-            current
+            step_status
         }
     }
 }
 
 /// The next status of a pending step. Once its dependencies have ended, the step is omitted, skipped, or launched with
 /// the references in its spec substituted.
-fn pending(inputs: &Inputs<'_>, next: &mut Plan, number: usize, current: StepStatus) -> StepStatus {
+fn pending(inputs: &Inputs<'_>, plan: &mut Plan, step_index: usize, step_status: StepStatus) -> StepStatus {
     let flow = inputs.flow;
-    let step = &inputs.flow.spec.steps[number];
+    let step = &inputs.flow.spec.steps[step_index];
     if is_stopped(flow) {
-        return with_phase(current, StepPhase::Cancelled, "stopped before it began");
+        return with_phase(step_status, StepPhase::Cancelled, "stopped before it began");
     }
 
     // Wait for the dependencies, and check that their outcome is the one that `runWhen` asks for.
-    let phase = |name: &String| next.status.steps.iter().find(|other| other.name == *name).map(|other| other.phase);
-    let dependencies: Vec<StepPhase> = step.depends_on.iter().filter_map(phase).collect();
-    if dependencies.iter().any(|phase| !phase.has_ended()) {
-        return current;
+    let phase_of = |name: &String| plan.status.steps.iter().find(|other| other.name == *name).map(|other| other.phase);
+    let dependency_phases: Vec<StepPhase> = step.depends_on.iter().filter_map(phase_of).collect();
+    if dependency_phases.iter().any(|phase| !phase.has_ended()) {
+        return step_status;
     }
-    let went_well = dependencies.iter().all(|phase| matches!(phase, StepPhase::Complete | StepPhase::Skipped));
+    let dependencies_succeeded =
+        dependency_phases.iter().all(|phase| matches!(phase, StepPhase::Complete | StepPhase::Skipped));
     match step.run_when.unwrap_or_default() {
-        RunWhen::Complete if !went_well => {
-            return with_phase(current, StepPhase::Omitted, "a step that it depends on did not succeed");
+        RunWhen::Complete if !dependencies_succeeded => {
+            return with_phase(step_status, StepPhase::Omitted, "a step that it depends on did not succeed");
         }
-        RunWhen::Failed if went_well => {
-            return with_phase(current, StepPhase::Skipped, "nothing has failed");
+        RunWhen::Failed if dependencies_succeeded => {
+            return with_phase(step_status, StepPhase::Skipped, "nothing has failed");
         }
         _ => {}
     }
     // One reconcile starts at most one operation.
-    if next.begin.is_some() {
-        return current;
+    if plan.begin.is_some() {
+        return step_status;
     }
 
     // Evaluate the step's conditions, and substitute the references in its spec.
-    let steps = &next.status.steps;
+    let steps = &plan.status.steps;
     let lookup = |reference: &str| look_up(inputs, steps, reference);
     for condition in &step.conditions {
         match holds(condition, &lookup) {
             Ok(true) => {}
             Ok(false) => {
                 let message = format!("its condition on {} does not hold", condition.value);
-                return with_phase(current, StepPhase::Skipped, message);
+                return with_phase(step_status, StepPhase::Skipped, message);
             }
-            Err(error) => return fail_substitution(current, &error),
+            Err(error) => return fail_substitution(step_status, &error),
         }
     }
     let mut spec = match fill(&Value::Object(step.spec.0.clone()), &lookup) {
         Ok(spec) => spec,
-        Err(error) => return fail_substitution(current, &error),
+        Err(error) => return fail_substitution(step_status, &error),
     };
     if flow.spec.common.dry_run {
         spec["dryRun"] = json!(true);
     }
 
     // Launch the step's operation.
-    let runs = current.runs + 1;
+    let runs = step_status.runs + 1;
     let name = flow.operation_name(&step.name, runs);
-    next.begin = Some(StepLaunch { step: number, kind: step.kind, name: name.clone(), spec });
+    plan.begin = Some(StepLaunch { step: step_index, kind: step.kind, name: name.clone(), spec });
     StepStatus {
         phase: StepPhase::Running,
         operation: name,
         runs,
         started_time: Some(inputs.now),
         message: String::new(),
-        ..current
+        ..step_status
     }
 }
 
@@ -280,18 +281,19 @@ fn look_up(inputs: &Inputs<'_>, steps: &[StepStatus], reference: &str) -> Option
         return inputs.flow.spec.parameters.get(name).cloned();
     }
     let (name, field) = reference.strip_prefix("steps.")?.split_once('.')?;
-    let number = steps.iter().position(|step| step.name == name)?;
-    let step = &steps[number];
-    let status = inputs.operations.get(&(inputs.flow.spec.steps[number].kind, step.operation.clone()));
-    let found = status.and_then(|status| status.pointer(&format!("/{}", field.replace('.', "/"))));
-    match found {
+    let step_index = steps.iter().position(|step| step.name == name)?;
+    let step = &steps[step_index];
+    let operation_status = inputs.operations.get(&(inputs.flow.spec.steps[step_index].kind, step.operation.clone()));
+    let field_value = operation_status
+        .and_then(|operation_status| operation_status.pointer(&format!("/{}", field.replace('.', "/"))));
+    match field_value {
         Some(Value::String(text)) => Some(text.clone()),
         Some(Value::Null) | None => match (field, inputs.flow.spec.common.dry_run) {
             ("phase", _) => serde_json::to_value(step.phase).ok()?.as_str().map(str::to_owned),
             // A dry run produces no results to refer to.
             (_, true) => Some(String::new()),
             // An unset field, or any field of a skipped step, resolves to the empty string.
-            (_, false) if status.is_some() || step.phase == StepPhase::Skipped => Some(String::new()),
+            (_, false) if operation_status.is_some() || step.phase == StepPhase::Skipped => Some(String::new()),
             (_, false) => None,
         },
         Some(other) => Some(other.to_string()),
@@ -302,12 +304,13 @@ fn look_up(inputs: &Inputs<'_>, steps: &[StepStatus], reference: &str) -> Option
 fn sum_up(inputs: &Inputs<'_>, status: &mut DataFlowStatus) {
     let mut progress = Progress::default();
     for (step, step_spec) in status.steps.iter().zip(&inputs.flow.spec.steps) {
-        let reported = inputs
+        let progress_json = inputs
             .operations
             .get(&(step_spec.kind, step.operation.clone()))
-            .and_then(|reported| reported.get("progress"));
-        let step_progress: Progress =
-            reported.and_then(|reported| serde_json::from_value(reported.clone()).ok()).unwrap_or_default();
+            .and_then(|operation_status| operation_status.get("progress"));
+        let step_progress: Progress = progress_json
+            .and_then(|progress_json| serde_json::from_value(progress_json.clone()).ok())
+            .unwrap_or_default();
         // A job's totals are the size of its input, but a job reports no progress, so its totals are not counted.
         if step_spec.kind != StepKind::DataProcess {
             progress.files_total += step_progress.files_total;
@@ -325,24 +328,25 @@ fn sum_up(inputs: &Inputs<'_>, status: &mut DataFlowStatus) {
         let in_phase = status.steps.iter().filter(|step| step.phase == phase);
         in_phase.map(|step| step.name.as_str()).collect::<Vec<_>>()
     };
-    let done = status.steps.iter().filter(|step| step.phase.has_ended()).count();
-    let all = status.steps.len();
-    if done < all {
-        let running = names_in(StepPhase::Running).join(", ");
-        let what = if running.is_empty() { String::new() } else { format!("; {running} is still running") };
+    let ended_count = status.steps.iter().filter(|step| step.phase.has_ended()).count();
+    let step_count = status.steps.len();
+    if ended_count < step_count {
+        let running_names = names_in(StepPhase::Running).join(", ");
+        let running_remark =
+            if running_names.is_empty() { String::new() } else { format!("; {running_names} is still running") };
         status.operation.reason = Reason::Running;
-        status.operation.message = format!("{done} of {all} steps have ended{what}");
+        status.operation.message = format!("{ended_count} of {step_count} steps have ended{running_remark}");
         return;
     }
-    let failed = status.steps.iter().find(|step| step.phase == StepPhase::Failed);
-    let (phase, reason, message) = match failed {
+    let failed_step = status.steps.iter().find(|step| step.phase == StepPhase::Failed);
+    let (phase, reason, message) = match failed_step {
         Some(step) => (OperationPhase::Failed, Reason::StepFailed, format!("step {}: {}", step.name, step.message)),
         None if !names_in(StepPhase::Cancelled).is_empty() => (
             OperationPhase::Cancelled,
             Reason::Cancelled,
             format!("stopped before {}", names_in(StepPhase::Cancelled).join(", ")),
         ),
-        None => (OperationPhase::Complete, Reason::Succeeded, format!("all {all} steps have succeeded")),
+        None => (OperationPhase::Complete, Reason::Succeeded, format!("all {step_count} steps have succeeded")),
     };
     status.operation.finish(phase, reason, &message, inputs.now);
 }

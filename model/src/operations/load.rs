@@ -113,12 +113,12 @@ pub fn step(inputs: &Inputs<'_>) -> Plan {
     }
     // While the load waits, a failed scan is its problem. The earlier problem is put back first, so that `set_problem`
     // keeps the time at which the trouble began.
-    let earlier = status.operation.problem.clone();
+    let earlier_problem = status.operation.problem.clone();
     let mut plan = begin(inputs, status);
-    let known = inputs.dataset.and_then(|dataset| dataset.status.as_ref());
+    let dataset_status = inputs.dataset.and_then(|dataset| dataset.status.as_ref());
     let is_waiting = plan.status.operation.phase == OperationPhase::Pending;
-    let failed_scan = known.and_then(DatasetStatus::source_problem).filter(|_| is_waiting);
-    plan.status.operation.problem = earlier;
+    let failed_scan = dataset_status.and_then(DatasetStatus::source_problem).filter(|_| is_waiting);
+    plan.status.operation.problem = earlier_problem;
     plan.status.operation.set_problem(failed_scan.map(|why| (Reason::SourceUnreadable, why)), inputs.now);
     plan
 }
@@ -177,13 +177,13 @@ fn begin(inputs: &Inputs<'_>, mut status: DataLoadStatus) -> Plan {
         }
     }
     let name = &dataset.metadata.name;
-    let pinned = match pinned_version(inputs.operation, &dataset_status) {
+    let pinned_record = match pinned_version(inputs.operation, &dataset_status) {
         Ok(version) => version,
-        Err(unknown) => return fail(status, Reason::NoSuchVersion, &format!("dataset \"{name}\" {unknown}")),
+        Err(why) => return fail(status, Reason::NoSuchVersion, &format!("dataset \"{name}\" {why}")),
     };
-    status.version = pinned.map(|version| version.number);
+    status.version = pinned_record.map(|version| version.number);
     // A version that no source or copy has any more is still loaded if some cluster caches it.
-    if let Some(version) = pinned
+    if let Some(version) = pinned_record
         && inputs.is_version_gone
         && inputs.caches.is_empty()
     {
@@ -193,25 +193,30 @@ fn begin(inputs: &Inputs<'_>, mut status: DataLoadStatus) -> Plan {
     if let Some(why) = inputs.pending_scan
         && !spec.common.dry_run
         && spec.version.is_empty()
-        && dataset_status.scan.listed_changes
-            < *status.awaited_changes.get_or_insert(dataset_status.scan.source_changes)
     {
-        return wait(status, why, None);
+        let awaited_changes = *status.awaited_changes.get_or_insert(dataset_status.scan.source_changes);
+        if dataset_status.scan.listed_changes < awaited_changes {
+            return wait(status, why, None);
+        }
     }
 
     // Find the clusters that cache the version, each with the version's root.
     let holders: Vec<(&String, &String)> =
         inputs.caches.iter().filter(|(cluster, _)| spec.cluster.is_empty() || **cluster == spec.cluster).collect();
     if holders.is_empty() {
-        let what = if spec.version.is_empty() { "the dataset".to_owned() } else { format!("{name}@{}", spec.version) };
+        let dataset_label =
+            if spec.version.is_empty() { "the dataset".to_owned() } else { format!("{name}@{}", spec.version) };
         let message = match spec.cluster.as_str() {
-            "" => format!("no cluster holds {what}: create a Placement, or mount it"),
-            cluster => format!("cluster {cluster} does not hold {what}: place it there, or mount it"),
+            "" => format!("no cluster holds {dataset_label}: create a Placement, or mount it"),
+            cluster => format!("cluster {cluster} does not hold {dataset_label}: place it there, or mount it"),
         };
         // A real load waits until a Placement or a mount creates a cache. A dry run fails instead, because its user is
         // waiting for the result.
-        let dry = spec.common.dry_run;
-        return if dry { fail(status, Reason::NotHeld, &message) } else { wait(status, &message, None) };
+        return if spec.common.dry_run {
+            fail(status, Reason::NotHeld, &message)
+        } else {
+            wait(status, &message, None)
+        };
     }
 
     // An external cache engine cannot load a pinned version.
@@ -240,7 +245,7 @@ fn assign(
     holders: Vec<(&String, &String)>,
 ) -> Plan {
     let spec = &inputs.operation.spec;
-    let work = |(cluster, root): (&String, &String)| LoadWork {
+    let work_for = |(cluster, root): (&String, &String)| LoadWork {
         dataset: DatasetKey {
             namespace: dataset.metadata.namespace.clone(),
             name: dataset.metadata.name.clone(),
@@ -253,7 +258,7 @@ fn assign(
         served_by_fluid: registration::is_served_by_fluid(dataset, cluster),
     };
     let assignments: BTreeMap<String, LoadWork> =
-        holders.into_iter().map(|holder| (holder.0.clone(), work(holder))).collect();
+        holders.into_iter().map(|holder| (holder.0.clone(), work_for(holder))).collect();
     status.operation.phase = OperationPhase::Executing;
     status.operation.reason = Reason::Loading;
     status.operation.message = format!("in {}", assignments.keys().cloned().collect::<Vec<_>>().join(", "));
@@ -320,31 +325,35 @@ fn running(inputs: &Inputs<'_>, mut status: DataLoadStatus) -> Plan {
         };
         apply_report(load, report);
     }
-    let before = std::mem::replace(&mut status.operation.progress, sum(&status.clusters));
-    let unfinished: Vec<&ClusterLoad> = status.clusters.iter().filter(|load| !load.phase.is_final()).collect();
-    record_problem(inputs, &mut status.operation, &unfinished, &before);
+    let earlier_progress = std::mem::replace(&mut status.operation.progress, sum(&status.clusters));
+    let unfinished_loads: Vec<&ClusterLoad> = status.clusters.iter().filter(|load| !load.phase.is_final()).collect();
+    record_problem(inputs, &mut status.operation, &unfinished_loads, &earlier_progress);
     let describe = |loads: &[&ClusterLoad]| {
         let with_message = loads.iter().filter(|load| !load.message.is_empty());
         with_message.map(|load| format!("{}: {}", load.cluster, load.message)).collect::<Vec<_>>().join("; ")
     };
-    if !unfinished.is_empty() {
-        let names: Vec<&str> = unfinished.iter().map(|load| load.cluster.as_str()).collect();
-        let problems = describe(&unfinished);
+    if !unfinished_loads.is_empty() {
+        let cluster_names: Vec<&str> = unfinished_loads.iter().map(|load| load.cluster.as_str()).collect();
+        let problems = describe(&unfinished_loads);
         // An agent reports no problem between two attempts. Show the earlier one then, so the message does not flicker.
-        let earlier = status.operation.problem.as_ref().map(|problem| problem.message.clone());
-        status.operation.message =
-            if problems.is_empty() { earlier.unwrap_or_else(|| format!("in {}", names.join(", "))) } else { problems };
+        let earlier_problem = status.operation.problem.as_ref().map(|problem| problem.message.clone());
+        status.operation.message = if problems.is_empty() {
+            earlier_problem.unwrap_or_else(|| format!("in {}", cluster_names.join(", ")))
+        } else {
+            problems
+        };
         return Plan { status, assignments, rescan: None };
     }
     // Every cluster has finished. The first one that did not complete gives the load its reason.
-    let all: Vec<&ClusterLoad> = status.clusters.iter().collect();
-    let failure = all.iter().find(|load| load.phase != OperationPhase::Complete).map(|load| load.reason.clone());
-    let message = describe(&all);
-    match failure {
+    let all_loads: Vec<&ClusterLoad> = status.clusters.iter().collect();
+    let failure_reason =
+        all_loads.iter().find(|load| load.phase != OperationPhase::Complete).map(|load| load.reason.clone());
+    let message = describe(&all_loads);
+    match failure_reason {
         Some(reason) => finish(inputs, status, OperationPhase::Failed, reason, &message),
         None => {
-            let loaded = record_version(inputs, &mut status);
-            let message = if message.is_empty() { loaded } else { format!("{message}; {loaded}") };
+            let version_message = record_version(inputs, &mut status);
+            let message = if message.is_empty() { version_message } else { format!("{message}; {version_message}") };
             finish(inputs, status, OperationPhase::Complete, Reason::Loaded, &message)
         }
     }
@@ -421,19 +430,19 @@ fn record_version(inputs: &Inputs<'_>, status: &mut DataLoadStatus) -> String {
 
 /// Sums the progress of all clusters. The ETA is the longest one.
 fn sum(loads: &[ClusterLoad]) -> Progress {
-    let mut all = Progress::default();
+    let mut total = Progress::default();
     for load in loads {
-        let one = &load.progress;
-        all.files_done += one.files_done;
-        all.files_total += one.files_total;
-        all.bytes_done += one.bytes_done;
-        all.bytes_total += one.bytes_total;
-        all.bytes_per_second += one.bytes_per_second;
-        if let Some(eta) = one.eta_seconds {
-            all.eta_seconds = Some(all.eta_seconds.map_or(eta, |longest| longest.max(eta)));
+        let progress = &load.progress;
+        total.files_done += progress.files_done;
+        total.files_total += progress.files_total;
+        total.bytes_done += progress.bytes_done;
+        total.bytes_total += progress.bytes_total;
+        total.bytes_per_second += progress.bytes_per_second;
+        if let Some(eta) = progress.eta_seconds {
+            total.eta_seconds = Some(total.eta_seconds.map_or(eta, |longest| longest.max(eta)));
         }
     }
-    all
+    total
 }
 
 #[cfg(test)]

@@ -137,42 +137,29 @@ fn begin(inputs: &Inputs<'_>, mut status: DataProcessStatus) -> Plan {
         return fail(status, Reason::Invalid, &why);
     }
 
-    // Choose among the ranked clusters that the namespace may use. `refused` collects the reasons against the others.
-    let mut refused = Vec::new();
-    let eligible =
-        inputs.ranked.iter().filter(|candidate| spec.cluster.is_empty() || candidate.cluster == spec.cluster);
-    let scope = Scope::of(inputs.grants, &inputs.operation.metadata);
-    let mut eligible =
-        eligible.filter(|candidate| scope.may_use(&candidate.cluster, candidate.cluster == spec.cluster)).peekable();
-    if eligible.peek().is_none() && !inputs.grants.is_open() {
-        refused.push(scope.refusal(Some(spec.cluster.as_str()).filter(|name| !name.is_empty())));
-    }
-    // Clusters that reach the versions which the job names are tried first. Within each group, the ranking decides.
-    let (near, far): (Vec<_>, Vec<_>) =
-        eligible.partition(|candidate| volumes::reaches_named_versions(inputs, &candidate.cluster));
-    let chosen = near.into_iter().chain(far).find(|candidate| match refusal(inputs, candidate) {
-        Some(why) => {
-            refused.push(format!("{}: {why}", candidate.cluster));
-            false
+    let chosen_candidate = match choose_cluster(inputs) {
+        Ok(candidate) => candidate,
+        Err(refusals) => {
+            let why = if refusals.is_empty() { "there is none".to_owned() } else { refusals.join("; ") };
+            let message = format!("waiting for a cluster that can run it: {why}");
+            // A real job waits until a cluster can run it. A dry run fails instead, because its user is waiting for the
+            // result.
+            return if spec.common.dry_run { fail(status, Reason::NoCluster, &message) } else { wait(status, message) };
         }
-        None => true,
-    });
-    let Some(chosen) = chosen else {
-        let why = if refused.is_empty() { "there is none".to_owned() } else { refused.join("; ") };
-        let message = format!("waiting for a cluster that can run it: {why}");
-        // A real job waits until a cluster can run it. A dry run fails instead, because its user is waiting for the
-        // result.
-        return if spec.common.dry_run { fail(status, Reason::NoCluster, &message) } else { wait(status, message) };
     };
 
     // Resolve the versions that the job will see, and record the start. A dry run ends here.
-    let cluster = &chosen.cluster;
+    let cluster = &chosen_candidate.cluster;
     let volumes = match volumes::resolve(inputs, cluster) {
         Ok(volumes) => volumes,
         Err(Unresolved::Waits(message)) => return wait(status, message),
         Err(Unresolved::Fails(reason, message)) => return fail(status, reason, &message),
     };
-    let why = if chosen.reasons.is_empty() { String::new() } else { format!(", which {}", chosen.reasons.join("; ")) };
+    let why = if chosen_candidate.reasons.is_empty() {
+        String::new()
+    } else {
+        format!(", which {}", chosen_candidate.reasons.join("; "))
+    };
     status.operation.begin(cluster, format!("by {cluster}{why}"), inputs.now);
     status.operation.progress =
         Progress { bytes_total: dataset_status.total_bytes, files_total: dataset_status.files, ..Progress::default() };
@@ -180,9 +167,35 @@ fn begin(inputs: &Inputs<'_>, mut status: DataProcessStatus) -> Plan {
         let message = format!("planned only: it would run in {cluster}{why}");
         return finish(inputs, status, OperationPhase::Complete, Reason::DryRun, &message);
     }
-    status.inputs = volumes::read(&volumes, &[]);
+    let no_outputs = &[];
+    status.inputs = volumes::read(&volumes, no_outputs);
     status.volumes = volumes;
     place(inputs, status)
+}
+
+/// Chooses the best-ranked cluster that the namespace may use and that can run the process. If there is none, `Err` has
+/// the reasons against the clusters that were tried.
+fn choose_cluster<'a>(inputs: &'a Inputs<'_>) -> Result<&'a Candidate, Vec<String>> {
+    let spec = &inputs.operation.spec;
+    let mut refusals = Vec::new();
+    let candidates =
+        inputs.ranked.iter().filter(|candidate| spec.cluster.is_empty() || candidate.cluster == spec.cluster);
+    let scope = Scope::of(inputs.grants, &inputs.operation.metadata);
+    let mut candidates =
+        candidates.filter(|candidate| scope.may_use(&candidate.cluster, candidate.cluster == spec.cluster)).peekable();
+    if candidates.peek().is_none() && !inputs.grants.is_open() {
+        refusals.push(scope.refusal(Some(spec.cluster.as_str()).filter(|name| !name.is_empty())));
+    }
+    // Clusters that reach the versions which the job names are tried first. Within each group, the ranking decides.
+    let (reaching_candidates, other_candidates): (Vec<_>, Vec<_>) =
+        candidates.partition(|candidate| volumes::reaches_named_versions(inputs, &candidate.cluster));
+    for candidate in reaching_candidates.into_iter().chain(other_candidates) {
+        match refusal(inputs, candidate) {
+            Some(why) => refusals.push(format!("{}: {why}", candidate.cluster)),
+            None => return Ok(candidate),
+        }
+    }
+    Err(refusals)
 }
 
 /// Why a cluster cannot run the process; `None` if it can.
@@ -272,7 +285,7 @@ fn assign(inputs: &Inputs<'_>, mut status: DataProcessStatus, cluster: String, m
     let DataProcess { metadata, spec, .. } = inputs.operation;
 
     // Without host mounts the job runs in pods, which get their datasets through PersistentVolumeClaims.
-    let claimed: &[_] = if mounts.is_empty() { &status.volumes } else { &[] };
+    let pod_volumes: &[_] = if mounts.is_empty() { &status.volumes } else { &[] };
     let work = ProcessWork {
         dataset: DatasetKey {
             // Use the job's namespace even if the dataset is in another one, because the agent confines the job to the
@@ -293,8 +306,8 @@ fn assign(inputs: &Inputs<'_>, mut status: DataProcessStatus, cluster: String, m
         folder_access: Default::default(),
         hidden_folders: Vec::new(),
         confined: metadata.trusted() == Some(false),
-        versions: volumes::pinned_claims(claimed),
-        datasets: claimed.iter().map(|volume| (volume.start.dataset.clone(), volume.start.uid.clone())).collect(),
+        versions: volumes::pinned_claims(pod_volumes),
+        datasets: pod_volumes.iter().map(|volume| (volume.start.dataset.clone(), volume.start.uid.clone())).collect(),
         directory: mounts.first().map(|mount| mount.spec.directory.clone()).unwrap_or_default(),
         others: inputs.operation.claims().into_iter().zip(mounts.iter().skip(1)).map(process_mount).collect(),
     };
@@ -325,13 +338,13 @@ fn mounting(inputs: &Inputs<'_>, mut status: DataProcessStatus) -> Plan {
     if let Some(Loss { reason, message }) = shared::first_loss(inputs, &cluster) {
         return finish(inputs, status, OperationPhase::Failed, reason, &message);
     }
-    if let Some(why) = inputs.clusters.get(&cluster).and_then(|chosen| shared::pods_refusal(inputs, chosen)) {
+    if let Some(why) = inputs.clusters.get(&cluster).and_then(|executor| shared::pods_refusal(inputs, executor)) {
         return finish(inputs, status, OperationPhase::Failed, Reason::Invalid, &why);
     }
 
     // Look up the status of each mount that the job needs.
-    let wanted = mounts(inputs, &status, &cluster);
-    let current = |spec: &DatasetMountSpec| {
+    let wanted_mounts = mounts(inputs, &status, &cluster);
+    let status_of = |spec: &DatasetMountSpec| {
         let mount = inputs.mounts.iter().find(|mount| mount.spec.directory == spec.directory);
         mount.and_then(|mount| mount.status.clone()).unwrap_or_default()
     };
@@ -339,32 +352,38 @@ fn mounting(inputs: &Inputs<'_>, mut status: DataProcessStatus) -> Plan {
         .operation
         .all_claims()
         .into_iter()
-        .zip(&wanted)
-        .map(|(claim, mount)| (claim.dataset, current(&mount.spec)))
+        .zip(&wanted_mounts)
+        .map(|(claim, mount)| (claim.dataset, status_of(&mount.spec)))
         .collect();
     let is_overdue = status.operation.started_time.is_some_and(|time| inputs.now.duration_since(time) > DATASET_WAIT);
     let has_failed = |mount: &DatasetMountStatus| {
         mount.phase == DatasetMountPhase::Failed || (is_overdue && mount.effective_reason() == Reason::DatasetNotFound)
     };
-    if let Some((dataset, failed)) = mount_statuses.iter().find(|(_, current)| has_failed(current)) {
-        let message = format!("dataset {dataset} cannot be mounted: {}", failed.message);
+    if let Some((dataset, failed_mount)) = mount_statuses.iter().find(|(_, mount_status)| has_failed(mount_status)) {
+        let message = format!("dataset {dataset} cannot be mounted: {}", failed_mount.message);
         return finish(inputs, status, OperationPhase::Failed, Reason::NotMounted, &message);
     }
-    let Some((dataset, unmounted)) =
-        mount_statuses.iter().find(|(_, current)| current.phase != DatasetMountPhase::Mounted)
+    let Some((dataset, pending_mount)) =
+        mount_statuses.iter().find(|(_, mount_status)| mount_status.phase != DatasetMountPhase::Mounted)
     else {
-        return assign(inputs, status, cluster, &wanted);
+        return assign(inputs, status, cluster, &wanted_mounts);
     };
     status.operation.reason = Reason::Mounting;
-    if !unmounted.message.is_empty() {
-        status.operation.message = format!("dataset {dataset} is being mounted: {}", unmounted.message);
+    if !pending_mount.message.is_empty() {
+        status.operation.message = format!("dataset {dataset} is being mounted: {}", pending_mount.message);
     }
     place(inputs, status)
 }
 
-/// Advances an assigned process according to its agent's report. The job is cancelled if `stop` is set or it has lost
-/// access to a dataset.
-fn running(inputs: &Inputs<'_>, mut status: DataProcessStatus, cluster: &str, work: &ProcessWork, stop: bool) -> Plan {
+/// Advances an assigned process according to its agent's report. The job is cancelled if `user_stopped` is set or it
+/// has lost access to a dataset.
+fn running(
+    inputs: &Inputs<'_>,
+    mut status: DataProcessStatus,
+    cluster: &str,
+    work: &ProcessWork,
+    user_stopped: bool,
+) -> Plan {
     if !inputs.clusters.contains_key(cluster) {
         let message = format!("cluster {cluster}, which ran it, was removed");
         return finish(inputs, status, OperationPhase::Failed, Reason::ClusterRemoved, &message);
@@ -373,10 +392,10 @@ fn running(inputs: &Inputs<'_>, mut status: DataProcessStatus, cluster: &str, wo
     status.result.clone_from(&report.result);
     let mounts = if work.directory.is_empty() { Vec::new() } else { mounts(inputs, &status, cluster) };
     // A job that was seen to exit before it lost a dataset has read all that it needed.
-    let loss = shared::first_loss(inputs, cluster).filter(|_| status.exited_time.is_none());
+    let access_loss = shared::first_loss(inputs, cluster).filter(|_| status.exited_time.is_none());
     match report.phase {
         ProcessPhase::Done | ProcessPhase::Stopped | ProcessPhase::Failed => {
-            return exited(inputs, status, &report, mounts, stop, loss);
+            return exited(inputs, status, &report, mounts, user_stopped, access_loss);
         }
         ProcessPhase::Running => {
             status.operation.record_progress(Reason::Running, &Progress::default(), report.problem.as_ref());
@@ -385,49 +404,51 @@ fn running(inputs: &Inputs<'_>, mut status: DataProcessStatus, cluster: &str, wo
         ProcessPhase::Waiting => {
             status.operation.record_progress(Reason::Starting, &Progress::default(), report.problem.as_ref());
             if status.operation.message.is_empty() {
-                let silent = format!("waiting for the agent of {cluster}");
-                status.operation.message = if report.message.is_empty() { silent } else { report.message };
+                let waiting_message = format!("waiting for the agent of {cluster}");
+                status.operation.message = if report.message.is_empty() { waiting_message } else { report.message };
             }
         }
     }
-    let stop = stop || loss.is_some();
-    if let Some(loss) = loss {
-        status.operation.message = loss.message;
+    let should_cancel = user_stopped || access_loss.is_some();
+    if let Some(access_loss) = access_loss {
+        status.operation.message = access_loss.message;
     }
-    if stop {
+    if should_cancel {
         status.operation.reason = Reason::Cancelling;
     }
     let has_started = work.has_started || (work.directory.is_empty() && report.phase == ProcessPhase::Running);
-    let work = ProcessWork { cancel: work.cancel || stop, has_started, ..work.clone() };
+    let work = ProcessWork { cancel: work.cancel || should_cancel, has_started, ..work.clone() };
     Plan { status, mounts, assignment: Some((cluster.to_owned(), work)), ..Plan::default() }
 }
 
 /// Finishes a process that has exited, once the datasets that it may have written are scanned. Its mounts stay until
 /// then, because they report whether it wrote.
 ///
-/// `stop` means that the user has cancelled it, and `loss` that it has lost access to a dataset.
+/// `user_stopped` means that the user has cancelled it, and `access_loss` that it has lost access to a dataset.
 fn exited(
     inputs: &Inputs<'_>,
     mut status: DataProcessStatus,
     report: &ProcessReport,
     mounts: Vec<JobMount>,
-    stop: bool,
-    loss: Option<Loss>,
+    user_stopped: bool,
+    access_loss: Option<Loss>,
 ) -> Plan {
-    let Results { datasets, waits_for, failure, warnings } = results::collect(inputs, &mut status, !mounts.is_empty());
-    if let Some(Loss { reason, message }) = loss.filter(|_| !stop) {
+    let is_on_host = !mounts.is_empty();
+    let Results { datasets, waits_for, failure, warnings } = results::collect(inputs, &mut status, is_on_host);
+    if let Some(Loss { reason, message }) = access_loss.filter(|_| !user_stopped) {
         return Plan { datasets, ..finish(inputs, status, OperationPhase::Failed, reason, &message) };
     }
     let (phase, reason, message) = match (report.phase, waits_for, failure) {
         (ProcessPhase::Stopped, ..) => (OperationPhase::Cancelled, Reason::Cancelled, report.message.clone()),
-        (_, Some(_), _) if stop => {
+        (_, Some(_), _) if user_stopped => {
             (OperationPhase::Cancelled, Reason::Cancelled, format!("{}; its results were not awaited", report.message))
         }
         (_, Some(message), _) => {
             status.operation.reason = Reason::ListingResults;
             status.operation.message = message;
-            let started = |work: &ProcessWork| ProcessWork { has_started: work.directory.is_empty(), ..work.clone() };
-            let assignment = inputs.assigned.map(|(cluster, work)| (cluster.to_owned(), started(work)));
+            let as_started =
+                |work: &ProcessWork| ProcessWork { has_started: work.directory.is_empty(), ..work.clone() };
+            let assignment = inputs.assigned.map(|(cluster, work)| (cluster.to_owned(), as_started(work)));
             return Plan { status, mounts, assignment, datasets };
         }
         (ProcessPhase::Done, None, None) => (OperationPhase::Complete, Reason::Processed, report.message.clone()),

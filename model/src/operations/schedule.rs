@@ -79,70 +79,75 @@ pub fn step(inputs: &Inputs<'_>) -> Plan {
     status.observed_generation = inputs.generation;
 
     // Delete the ended runs beyond the history limit, and show the newest run's status.
-    let active: Vec<&str> = inputs.runs.iter().filter(|run| !run.has_ended()).map(|run| run.name).collect();
-    let ended: Vec<&str> = inputs.runs.iter().filter(|run| run.has_ended()).map(|run| run.name).collect();
-    let forget = ended[..ended.len().saturating_sub(inputs.repetition.history())].iter().map(|&name| name.into());
-    let mut next = Plan { status, begin: None, cancel: Vec::new(), forget: forget.collect() };
+    let active_runs: Vec<&str> = inputs.runs.iter().filter(|run| !run.has_ended()).map(|run| run.name).collect();
+    let ended_runs: Vec<&str> = inputs.runs.iter().filter(|run| run.has_ended()).map(|run| run.name).collect();
+    let runs_to_forget =
+        ended_runs[..ended_runs.len().saturating_sub(inputs.repetition.history())].iter().map(|&name| name.into());
+    let mut plan = Plan { status, begin: None, cancel: Vec::new(), forget: runs_to_forget.collect() };
     if let Some(newest) = inputs.runs.last() {
-        copy_run_status(&mut next.status, newest);
+        copy_run_status(&mut plan.status, newest);
     }
-    for ended in inputs.runs.iter().filter_map(|run| run.status).filter(|run| run.phase == OperationPhase::Complete) {
-        next.status.last_successful_time = next.status.last_successful_time.max(ended.finished_time);
+    for complete_run in
+        inputs.runs.iter().filter_map(|run| run.status).filter(|run| run.phase == OperationPhase::Complete)
+    {
+        plan.status.last_successful_time = plan.status.last_successful_time.max(complete_run.finished_time);
     }
     if inputs.cancel {
         // The operation ends only after its last run. From then on its own status is kept, instead of the run's that
         // was copied above.
-        next.cancel = active.iter().map(|&name| name.into()).collect();
-        if active.is_empty() && inputs.status.phase != OperationPhase::Cancelled {
-            next.status.finish(
+        plan.cancel = active_runs.iter().map(|&name| name.into()).collect();
+        if active_runs.is_empty() && inputs.status.phase != OperationPhase::Cancelled {
+            plan.status.finish(
                 OperationPhase::Cancelled,
                 Reason::Cancelled,
                 "no further runs are scheduled",
                 inputs.now,
             );
-        } else if active.is_empty() {
-            next.status.clone_from(inputs.status);
+        } else if active_runs.is_empty() {
+            plan.status.clone_from(inputs.status);
         }
-        return next;
+        return plan;
     }
 
     // Find out whether a run is due. If so, start it, unless it must wait for the active runs.
-    next.status.problem = problem(inputs);
-    let mut runs = next.status.runs.take().unwrap_or_default();
-    runs.active = active.iter().map(|&name| name.into()).collect();
-    let due = match &inputs.repetition.schedule {
-        Some(schedule) => due_by_clock(inputs, schedule, &mut runs),
-        None => due_by_events(inputs, &mut runs),
+    plan.status.problem = problem(inputs);
+    let mut runs_status = plan.status.runs.take().unwrap_or_default();
+    runs_status.active = active_runs.iter().map(|&name| name.into()).collect();
+    let due_time = match &inputs.repetition.schedule {
+        Some(schedule) => due_by_clock(inputs, schedule, &mut runs_status),
+        None => due_by_events(inputs, &mut runs_status),
     };
     // A run is named after the second in which it was due, so the same time never starts two runs.
-    let named = due.map(|due| (due, format!("{}-{}", inputs.name, due.as_second())));
-    if let Some((due, name)) = named.filter(|(_, name)| !inputs.runs.iter().any(|run| run.name == *name)) {
+    let due_run = due_time.map(|due_time| (due_time, format!("{}-{}", inputs.name, due_time.as_second())));
+    if let Some((due_time, name)) = due_run.filter(|(_, name)| !inputs.runs.iter().any(|run| run.name == *name)) {
         let policy = inputs.repetition.trigger.concurrency_policy.unwrap_or_default();
-        let waits = policy == ConcurrencyPolicy::Forbid && !active.is_empty() || active.len() >= MAX_ACTIVE_RUNS;
-        if waits {
-            next.status.message = format!("the next run is waiting for {} to end", active.join(", "));
+        let is_overlap_forbidden = policy == ConcurrencyPolicy::Forbid && !active_runs.is_empty();
+        if is_overlap_forbidden || active_runs.len() >= MAX_ACTIVE_RUNS {
+            plan.status.message = format!("the next run is waiting for {} to end", active_runs.join(", "));
             // Leave the due time as the next schedule time, so that a later reconcile tries to start this run again.
-            if runs.next_schedule_time.is_some() {
-                runs.next_schedule_time = Some(due);
+            if runs_status.next_schedule_time.is_some() {
+                runs_status.next_schedule_time = Some(due_time);
             }
         } else {
             if policy == ConcurrencyPolicy::Replace {
-                next.cancel.clone_from(&runs.active);
+                plan.cancel.clone_from(&runs_status.active);
             }
             // This run covers every event so far. Mark them all as seen, so that none of them starts another run.
-            runs.decided_time = Some(due);
-            for (seen, current) in runs.seen.iter_mut().zip(inputs.events).filter(|(_, current)| !current.is_empty()) {
-                seen.clone_from(current);
+            runs_status.decided_time = Some(due_time);
+            for (seen_event, current_event) in
+                runs_status.seen.iter_mut().zip(inputs.events).filter(|(_, current_event)| !current_event.is_empty())
+            {
+                seen_event.clone_from(current_event);
             }
-            next.status.last_schedule_time = Some(due);
-            next.begin = Some(name);
+            plan.status.last_schedule_time = Some(due_time);
+            plan.begin = Some(name);
         }
     }
-    if inputs.runs.is_empty() && next.status.started_time.is_none() && next.begin.is_none() {
-        next.status.wait(idle_message(inputs, &runs));
+    if inputs.runs.is_empty() && plan.status.started_time.is_none() && plan.begin.is_none() {
+        plan.status.wait(idle_message(inputs, &runs_status));
     }
-    next.status.runs = Some(runs);
-    next
+    plan.status.runs = Some(runs_status);
+    plan
 }
 
 /// The problem to show for a recurring operation. If the last run that completed or failed has failed, that failure is
@@ -226,20 +231,21 @@ fn due_by_clock(inputs: &Inputs<'_>, schedule: &str, runs: &mut RunsStatus) -> O
         runs.next_schedule_time = None;
         runs.trigger_key = trigger_key;
     }
-    let decided = runs.decided_time?;
+    let decided_time = runs.decided_time?;
     if trigger.suspend || runs.next_schedule_time.is_some_and(|next| inputs.now < next) {
         return None;
     }
     let cron = CronSchedule::read(schedule, &trigger.time_zone).ok()?;
-    let due = cron.last(inputs.now).filter(|due| *due > decided);
-    let deadline = trigger.starting_deadline_seconds.map(i64::from);
-    let late = due.filter(|due| deadline.is_some_and(|max| inputs.now.duration_since(*due).as_secs() > max));
+    let due_time = cron.last(inputs.now).filter(|due_time| *due_time > decided_time);
+    let deadline_seconds = trigger.starting_deadline_seconds.map(i64::from);
+    let missed_time = due_time
+        .filter(|due_time| deadline_seconds.is_some_and(|max| inputs.now.duration_since(*due_time).as_secs() > max));
     runs.next_schedule_time = cron.next(inputs.now);
-    if late.is_some() {
-        runs.decided_time = late;
+    if missed_time.is_some() {
+        runs.decided_time = missed_time;
         return None;
     }
-    due
+    due_time
 }
 
 /// Returns the current time if an event has occurred that no run has handled yet. If the event rules have changed or
@@ -260,14 +266,14 @@ fn due_by_events(inputs: &Inputs<'_>, runs: &mut RunsStatus) -> Option<Timestamp
         return None;
     }
     // Forget a `CacheBelow` event once the cache is above its threshold again, so that the next drop starts a run.
-    let rules = inputs.repetition.trigger.events.iter().map(|rule| rule.event == EventKind::CacheBelow);
-    for ((seen, current), by_level) in runs.seen.iter_mut().zip(inputs.events).zip(rules) {
-        if by_level && current.is_empty() {
+    let are_cache_rules = rules.iter().map(|rule| rule.event == EventKind::CacheBelow);
+    for ((seen, current), is_cache_rule) in runs.seen.iter_mut().zip(inputs.events).zip(are_cache_rules) {
+        if is_cache_rule && current.is_empty() {
             seen.clear();
         }
     }
-    let mut all = runs.seen.iter().zip(inputs.events);
-    all.any(|(seen, current)| !current.is_empty() && seen != current).then_some(inputs.now)
+    let mut seen_and_current = runs.seen.iter().zip(inputs.events);
+    seen_and_current.any(|(seen, current)| !current.is_empty() && seen != current).then_some(inputs.now)
 }
 
 #[cfg(test)]

@@ -462,39 +462,45 @@ impl Work {
     /// The id of the assignment: one for each piece of work.
     pub fn id(&self) -> String {
         match self {
-            Self::Scan(w) => format!("scan/{}/{}/{}", w.dataset.namespace, w.dataset.name, w.dataset.uid),
-            Self::Contents(w) => w.id(),
-            Self::Cache(w) => w.dataset.cache_id(),
-            Self::Engine(w) => format!("engine/{}/{}/{}", w.dataset.namespace, w.dataset.name, w.dataset.uid),
-            Self::Migrate(w) => format!("migrate/{}/{}/{}", w.dataset.namespace, w.dataset.name, w.operation),
-            Self::Remove(w) if w.mirror_root.is_some() => {
-                let location = short_hash(&format!("{} {}", w.target.server(), w.target.uri), 16);
-                format!("remove/{}/{}/{location}", w.dataset.namespace, w.dataset.name)
+            Self::Scan(work) => format!("scan/{}/{}/{}", work.dataset.namespace, work.dataset.name, work.dataset.uid),
+            Self::Contents(work) => work.id(),
+            Self::Cache(work) => work.dataset.cache_id(),
+            Self::Engine(work) => {
+                format!("engine/{}/{}/{}", work.dataset.namespace, work.dataset.name, work.dataset.uid)
             }
-            Self::Remove(w) => format!(
+            Self::Migrate(work) => {
+                format!("migrate/{}/{}/{}", work.dataset.namespace, work.dataset.name, work.operation)
+            }
+            Self::Remove(work) if work.mirror_root.is_some() => {
+                let location = short_hash(&format!("{} {}", work.target.server(), work.target.uri), 16);
+                format!("remove/{}/{}/{location}", work.dataset.namespace, work.dataset.name)
+            }
+            Self::Remove(work) => format!(
                 "remove/{}/{}/{}",
-                w.dataset.namespace,
-                w.dataset.name,
-                w.target.uri.path().rsplit('/').next().unwrap_or_default()
+                work.dataset.namespace,
+                work.dataset.name,
+                work.target.uri.path().rsplit('/').next().unwrap_or_default()
             ),
-            Self::Keep(w) => format!("keep/{}/{}/{}", w.dataset.namespace, w.dataset.name, w.request),
-            Self::Claim(w) => format!("claim/{}/{}/{}", w.dataset.namespace, w.dataset.name, w.request),
-            Self::Watch(w) => format!("watch/{}/{}/{}", w.dataset.namespace, w.dataset.name, w.request),
-            Self::Mount(w) => format!("mount/{}/{}/{}", w.dataset.namespace, w.dataset.name, w.mount),
-            Self::Serve(w) if w.cache.is_some() => {
-                format!("relay/{}/{}/{}", w.dataset.namespace, w.dataset.name, w.operation)
+            Self::Keep(work) => format!("keep/{}/{}/{}", work.dataset.namespace, work.dataset.name, work.request),
+            Self::Claim(work) => format!("claim/{}/{}/{}", work.dataset.namespace, work.dataset.name, work.request),
+            Self::Watch(work) => format!("watch/{}/{}/{}", work.dataset.namespace, work.dataset.name, work.request),
+            Self::Mount(work) => format!("mount/{}/{}/{}", work.dataset.namespace, work.dataset.name, work.mount),
+            Self::Serve(work) if work.cache.is_some() => {
+                format!("relay/{}/{}/{}", work.dataset.namespace, work.dataset.name, work.operation)
             }
-            Self::Serve(w) => format!("serve/{}/{}/{}", w.dataset.namespace, w.dataset.name, w.operation),
-            Self::Backup(w) => format!("backup/{}/{}/{}", w.dataset.namespace, w.dataset.name, w.operation),
-            Self::Restore(w) => {
-                format!("restore/{}/{}/{}", w.copy.dataset.namespace, w.copy.dataset.name, w.copy.operation)
+            Self::Serve(work) => format!("serve/{}/{}/{}", work.dataset.namespace, work.dataset.name, work.operation),
+            Self::Backup(work) => format!("backup/{}/{}/{}", work.dataset.namespace, work.dataset.name, work.operation),
+            Self::Restore(work) => {
+                format!("restore/{}/{}/{}", work.copy.dataset.namespace, work.copy.dataset.name, work.copy.operation)
             }
             // `-` is not a valid namespace name.
-            Self::Repository(w) => format!("repository/-/{}/{}", w.repository.name, w.repository.uid),
-            Self::Load(w) => format!("load/{}/{}/{}", w.dataset.namespace, w.dataset.name, w.operation),
-            Self::Process(w) => format!("process/{}/{}/{}", w.dataset.namespace, w.dataset.name, w.operation),
-            Self::Paused(w) => w.paused.id(),
-            Self::Leave(w) => format!("leave/-/{}/{}", w.cluster.name, w.cluster.uid),
+            Self::Repository(work) => format!("repository/-/{}/{}", work.repository.name, work.repository.uid),
+            Self::Load(work) => format!("load/{}/{}/{}", work.dataset.namespace, work.dataset.name, work.operation),
+            Self::Process(work) => {
+                format!("process/{}/{}/{}", work.dataset.namespace, work.dataset.name, work.operation)
+            }
+            Self::Paused(work) => work.paused.id(),
+            Self::Leave(work) => format!("leave/-/{}/{}", work.cluster.name, work.cluster.uid),
         }
     }
 
@@ -591,17 +597,17 @@ impl Work {
 
     /// Every endpoint that the work must open, [`Self::sources`] first.
     pub fn endpoints(&self) -> impl Iterator<Item = &Endpoint> {
-        let (others, target): (&[Endpoint], Option<&Endpoint>) = match self.underlying() {
-            Self::Cache(w) => (&w.write_targets, None),
-            Self::Mount(w) => (&w.write_targets, None),
-            Self::Watch(w) => (&w.mirrors, None),
-            Self::Migrate(w) => (&[], w.comparison().is_none().then_some(&w.target)),
-            Self::Remove(w) => (&[], Some(&w.target)),
-            Self::Keep(w) => (&[], Some(&w.area)),
-            Self::Claim(w) => (&[], Some(&w.target)),
-            Self::Backup(w) => (&[], Some(&w.repository)),
-            Self::Restore(w) => (&w.copy.sources, Some(&w.copy.target)),
-            Self::Repository(w) => (&[], Some(&w.endpoint)),
+        let (other_endpoints, target): (&[Endpoint], Option<&Endpoint>) = match self.underlying() {
+            Self::Cache(work) => (&work.write_targets, None),
+            Self::Mount(work) => (&work.write_targets, None),
+            Self::Watch(work) => (&work.mirrors, None),
+            Self::Migrate(work) => (&[], work.comparison().is_none().then_some(&work.target)),
+            Self::Remove(work) => (&[], Some(&work.target)),
+            Self::Keep(work) => (&[], Some(&work.area)),
+            Self::Claim(work) => (&[], Some(&work.target)),
+            Self::Backup(work) => (&[], Some(&work.repository)),
+            Self::Restore(work) => (&work.copy.sources, Some(&work.copy.target)),
+            Self::Repository(work) => (&[], Some(&work.endpoint)),
             Self::Scan(_)
             | Self::Contents(_)
             | Self::Engine(_)
@@ -611,9 +617,13 @@ impl Work {
             | Self::Paused(_)
             | Self::Leave(_) => (&[], None),
         };
-        let mounts = if let Self::Engine(w) = self { &w.mounts[..] } else { &[] };
-        let pinned = if let Self::Cache(w) = self { &w.versions[..] } else { &[] };
-        let others = others.iter().chain(pinned.iter().flat_map(|version| &version.sources));
-        self.sources().iter().chain(others).chain(target).chain(mounts.iter().map(|mount| &mount.endpoint))
+        let engine_mounts = if let Self::Engine(work) = self { &work.mounts[..] } else { &[] };
+        let pinned_versions = if let Self::Cache(work) = self { &work.versions[..] } else { &[] };
+        let other_endpoints = other_endpoints.iter().chain(pinned_versions.iter().flat_map(|version| &version.sources));
+        self.sources()
+            .iter()
+            .chain(other_endpoints)
+            .chain(target)
+            .chain(engine_mounts.iter().map(|mount| &mount.endpoint))
     }
 }

@@ -161,8 +161,8 @@ pub fn needed(work: &Work) -> Vec<String> {
     // Collect the features for the locations that the work names.
     let mut features = BTreeSet::from_iter(needed_to_read(work.sources()));
     // An agent cannot parse work with an unknown scheme, even if another agent is to open it.
-    let relayed = if let Work::Migrate(migrate) = work.underlying() { &migrate.sources[..] } else { &[] };
-    features.extend(work.endpoints().chain(relayed).flat_map(of_location).map(str::to_owned));
+    let migrate_sources = if let Work::Migrate(migrate) = work.underlying() { &migrate.sources[..] } else { &[] };
+    features.extend(work.endpoints().chain(migrate_sources).flat_map(of_location).map(str::to_owned));
 
     // Add those for the settings of mounts, of caches with pinned versions, and of copies.
     if let Work::Mount(mount) = work.underlying() {
@@ -180,9 +180,9 @@ pub fn needed(work: &Work) -> Vec<String> {
         features.extend(migrate.pass.iter().flat_map(|pass| of_pass(pass)).map(str::to_owned));
         let target = &migrate.target;
         features.extend(target.uri.is_claim().then(|| CLAIM_TARGETS.to_owned()));
-        let has_class = target.options.contains_key("storage_class")
+        let uses_recent_storage_class = target.options.contains_key("storage_class")
             && backends::store(target.uri.scheme()).is_some_and(|store| store.has_recent_classes);
-        features.extend(has_class.then(|| ARCHIVES.to_owned()));
+        features.extend(uses_recent_storage_class.then(|| ARCHIVES.to_owned()));
     }
     if let Work::Migrate(copy) | Work::Restore(RestoreWork { copy, .. }) = work.underlying() {
         features.extend(copy.allowance.as_ref().map(|_| STORAGE_QUOTA.to_owned()));
@@ -206,12 +206,14 @@ pub fn needed(work: &Work) -> Vec<String> {
     };
 
     // Each remaining feature follows from the kind of work or from a single field.
-    features.extend(matches!(work, Work::Cache(it) if it.owner.is_some()).then(|| VOLUME_OWNERS.to_owned()));
+    features.extend(matches!(work, Work::Cache(details) if details.owner.is_some()).then(|| VOLUME_OWNERS.to_owned()));
     features.extend(matches!(work, Work::Contents(_)).then(|| CONTENTS.to_owned()));
     features.extend(matches!(work, Work::Watch(_)).then(|| WATCHES.to_owned()));
     features.extend(matches!(work, Work::Claim(_)).then(|| CLAIMS.to_owned()));
-    features.extend(matches!(work, Work::Claim(it) if it.describe.is_some()).then(|| DESCRIPTIONS.to_owned()));
-    features.extend(matches!(work, Work::Keep(it) if !it.candidates.is_empty()).then(|| KEPT_IMPORTS.to_owned()));
+    features
+        .extend(matches!(work, Work::Claim(details) if details.describe.is_some()).then(|| DESCRIPTIONS.to_owned()));
+    features
+        .extend(matches!(work, Work::Keep(details) if !details.candidates.is_empty()).then(|| KEPT_IMPORTS.to_owned()));
     features.extend(work.target_area().map(|_| KEPT_VERSIONS.to_owned()));
     features.extend(work.endpoints().any(|endpoint| endpoint.identity.is_some()).then(|| AGENT_IDENTITY.to_owned()));
     features.extend(has_granted_folders(work).then(|| GRANTED_FOLDERS.to_owned()));

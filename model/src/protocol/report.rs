@@ -132,72 +132,74 @@ pub struct LeaveReport {
     pub problem: Option<Problem>,
 }
 
-/// Merges the cache reports of the agent's machine (`own`) and the other nodes into one for the cluster.
+/// Merges the cache reports of the agent's machine (`own_report`) and the other nodes into one for the cluster.
 ///
 /// Placed data is cached on every node, and on-demand data on each node that reads it, so the cluster holds at least as
 /// much as its fullest node; the workers of a distributed engine add up. The phase is that of the least advanced node.
-pub fn merge<'a>(own: CacheReport, others: impl Iterator<Item = &'a CacheReport>) -> CacheReport {
-    let mut merged = own;
+pub fn merge<'a>(own_report: CacheReport, others: impl Iterator<Item = &'a CacheReport>) -> CacheReport {
+    let mut merged = own_report;
     // Nodes that report no version are skipped, unless they have failed.
-    for other in others.filter(|other| other.phase == CachePhase::Failed || !other.root.is_empty()) {
+    for node_report in
+        others.filter(|node_report| node_report.phase == CachePhase::Failed || !node_report.root.is_empty())
+    {
         // Combine the results of verification, and merge each pinned version with this node's report on it.
-        let both = merged.verification.take().zip(other.verification.as_ref());
-        merged.verification = both.and_then(|(own, theirs)| own.plus(theirs)).map(Box::new);
-        let is_up_to_date = !other.describes_other_paths(&merged.paths_digest);
+        let verifications = merged.verification.take().zip(node_report.verification.as_ref());
+        merged.verification = verifications.and_then(|(so_far, of_node)| so_far.plus(of_node)).map(Box::new);
+        let is_up_to_date = !node_report.describes_other_paths(&merged.paths_digest);
         for version in &mut merged.versions {
-            match other.versions.iter().find(|theirs| is_up_to_date && theirs.root == version.root) {
-                Some(theirs) => *version = merge(std::mem::take(version), std::iter::once(theirs)),
+            match node_report.versions.iter().find(|node_version| is_up_to_date && node_version.root == version.root) {
+                Some(node_version) => *version = merge(std::mem::take(version), std::iter::once(node_version)),
                 None => version.phase = version.phase.min(CachePhase::Filling),
             }
         }
-        if !other.written.is_empty() {
+        if !node_report.written.is_empty() {
             // Combine the tokens that change on every write. Hashing keeps the length fixed for any number of nodes.
-            merged.written = Digest::of(format!("{},{}", merged.written, other.written).as_bytes()).to_string();
+            merged.written = Digest::of(format!("{},{}", merged.written, node_report.written).as_bytes()).to_string();
         }
-        merged.failed_read = merged.failed_read.or_else(|| other.failed_read.clone());
-        merged.nodes.extend(other.nodes.iter().cloned());
+        merged.failed_read = merged.failed_read.or_else(|| node_report.failed_read.clone());
+        merged.nodes.extend(node_report.nodes.iter().cloned());
         // A node that holds another version or other paths contributes only its space usage, and any failure.
-        if other.root != merged.root || other.describes_other_paths(&merged.paths_digest) {
-            if other.phase == CachePhase::Failed {
-                merged.phase = other.phase;
+        if node_report.root != merged.root || node_report.describes_other_paths(&merged.paths_digest) {
+            if node_report.phase == CachePhase::Failed {
+                merged.phase = node_report.phase;
             }
-            merged.problem = merged.problem.or_else(|| other.problem.clone());
+            merged.problem = merged.problem.or_else(|| node_report.problem.clone());
             merged.phase = if merged.phase == CachePhase::Ready { CachePhase::Filling } else { merged.phase };
             continue;
         }
         // This node caches the same files, so its phase and its amounts count too.
-        merged.phase = merged.phase.min(other.phase);
-        if engines::definition(&other.engine).is_some_and(|engine| engine.distributed) {
-            merged.cached_bytes = merged.cached_bytes.saturating_add(other.cached_bytes);
-            merged.cached_files = merged.cached_files.max(other.cached_files);
-        } else if other.cached_bytes > merged.cached_bytes {
-            merged.cached_bytes = other.cached_bytes;
-            merged.cached_files = other.cached_files;
+        merged.phase = merged.phase.min(node_report.phase);
+        if engines::definition(&node_report.engine).is_some_and(|engine| engine.distributed) {
+            merged.cached_bytes = merged.cached_bytes.saturating_add(node_report.cached_bytes);
+            merged.cached_files = merged.cached_files.max(node_report.cached_files);
+        } else if node_report.cached_bytes > merged.cached_bytes {
+            merged.cached_bytes = node_report.cached_bytes;
+            merged.cached_files = node_report.cached_files;
         }
         if merged.problem.is_none() {
-            merged.problem.clone_from(&other.problem);
+            merged.problem.clone_from(&node_report.problem);
         }
     }
     merged
 }
 
 /// Merges the nodes' load reports: progress is summed, and the phase is that of the least advanced node.
-pub fn merge_loads(root: &str, reported: &[LoadReport]) -> LoadReport {
-    let sum = |field: fn(&Progress) -> u64| reported.iter().map(|load| field(&load.progress)).sum();
+pub fn merge_loads(root: &str, reports: &[LoadReport]) -> LoadReport {
+    let sum = |field: fn(&Progress) -> u64| reports.iter().map(|load| field(&load.progress)).sum();
     let progress = Progress {
         files_done: sum(|progress| progress.files_done),
         files_total: sum(|progress| progress.files_total),
         bytes_done: sum(|progress| progress.bytes_done),
         bytes_total: sum(|progress| progress.bytes_total),
-        bytes_per_second: reported.iter().map(|load| load.progress.bytes_per_second).sum(),
-        eta_seconds: reported.iter().filter_map(|load| load.progress.eta_seconds).reduce(f64::max),
+        bytes_per_second: reports.iter().map(|load| load.progress.bytes_per_second).sum(),
+        eta_seconds: reports.iter().filter_map(|load| load.progress.eta_seconds).reduce(f64::max),
         bottleneck: None,
         nodes: None,
     };
-    let all_have_ended = !reported.is_empty() && reported.iter().all(|load| load.phase != LoadPhase::Loading);
+    let all_have_ended = !reports.is_empty() && reports.iter().all(|load| load.phase != LoadPhase::Loading);
     let phase = if !all_have_ended {
         LoadPhase::Loading
-    } else if reported.iter().any(|load| load.phase == LoadPhase::Failed) {
+    } else if reports.iter().any(|load| load.phase == LoadPhase::Failed) {
         LoadPhase::Failed
     } else {
         LoadPhase::Done
@@ -208,14 +210,14 @@ pub fn merge_loads(root: &str, reported: &[LoadReport]) -> LoadReport {
         retrying: true,
     };
     let problem =
-        reported.iter().find_map(|load| load.problem.clone()).or_else(|| reported.is_empty().then(no_node_connected));
+        reports.iter().find_map(|load| load.problem.clone()).or_else(|| reports.is_empty().then(no_node_connected));
     LoadReport {
         phase,
         idle: false,
         root: root.to_owned(),
         progress,
-        page_cache_bytes: reported.iter().filter_map(|load| load.page_cache_bytes).reduce(u64::saturating_add),
-        message: reported
+        page_cache_bytes: reports.iter().filter_map(|load| load.page_cache_bytes).reduce(u64::saturating_add),
+        message: reports
             .iter()
             .map(|load| load.message.clone())
             .find(|message| !message.is_empty())

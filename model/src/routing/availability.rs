@@ -50,16 +50,16 @@ pub fn choose_checker<'a>(storage: &'a Storage, clusters: &'a BTreeMap<String, C
     let Some(cluster) = clusters.get(own_cluster).filter(|cluster| cluster.metadata.deletion_timestamp.is_none())
     else {
         let name = &storage.metadata.name;
-        let advice = format!("; give it another with `fluvial storage set {name} --cluster CLUSTER`");
-        let advice = if storage.is_local() { "" } else { &advice };
+        let bucket_advice = format!("; give it another with `fluvial storage set {name} --cluster CLUSTER`");
+        let advice = if storage.is_local() { "" } else { &bucket_advice };
         return HealthChecker::Nobody(Reason::ClusterRemoved, format!("its cluster {own_cluster} was removed{advice}"));
     };
     // Any agent can open a bucket, unless its Secrets are stored in one particular cluster.
     let is_reachable_by_all = !storage.is_local()
         && endpoint.iter().flat_map(|endpoint| endpoint.secrets.values()).all(|secret| secret.cluster.is_empty());
     let is_ready = |cluster: &Cluster| cluster.state() == ClusterState::Ready;
-    let needs_other = is_reachable_by_all && !is_ready(cluster);
-    match clusters.iter().find(|(_, other)| needs_other && is_ready(other) && can_check(other)) {
+    let needs_other_agent = is_reachable_by_all && !is_ready(cluster);
+    match clusters.iter().find(|(_, other)| needs_other_agent && is_ready(other) && can_check(other)) {
         Some((other, _)) => HealthChecker::Agent(other),
         None if !route::is_available(cluster) => {
             HealthChecker::Nobody(Reason::NoAgent, format!("its cluster {own_cluster} is {}", cluster.state().as_str()))
@@ -77,9 +77,15 @@ pub fn is_cut_off(storages: &BTreeMap<String, Storage>) -> bool {
     unseen >= 2 && unseen * 2 > storages.len()
 }
 
-/// Records whether a health check that started at `began` has found files of the copy at `uri`. Returns whether the
-/// dataset's status changed.
-pub fn record_health_check(dataset: &mut Dataset, storage: &str, uri: &str, has_files: bool, began: Timestamp) -> bool {
+/// Records whether a health check that started at `check_start` has found files of the copy at `uri`. Returns whether
+/// the dataset's status changed.
+pub fn record_health_check(
+    dataset: &mut Dataset,
+    storage: &str,
+    uri: &str,
+    has_files: bool,
+    check_start: Timestamp,
+) -> bool {
     let is_checked_copy = |copy: &DatasetCopy| copy.storage == storage && copy.uri == uri;
     // If the dataset is empty and this copy is its source, the copy is rightly empty and must not count as missing.
     let is_emptied = |status: &DatasetStatus| {
@@ -92,20 +98,23 @@ pub fn record_health_check(dataset: &mut Dataset, storage: &str, uri: &str, has_
     };
     // The result is ignored for a copy that is not expected to have files, and if a pass is running or has verified the
     // copy since the check began.
-    if copy.state != CopyState::Ready || copy.files == 0 || copy.keeping.pass.is_some() || copy.verified_time >= began {
+    let should_have_files = copy.state == CopyState::Ready && copy.files > 0;
+    let is_result_outdated = copy.keeping.pass.is_some() || copy.verified_time >= check_start;
+    if !should_have_files || is_result_outdated {
         return false;
     }
     // Record a new outage if the files are gone. If they are there, end that outage and refresh `seenTime`.
     let was_missing = copy.outage.as_ref().is_some_and(|outage| outage.is_missing());
     if !has_files && !was_missing {
         let message = format!("Storage {storage} answers, and has no file of it");
-        copy.outage = Some(Box::new(Outage { reason: Reason::Missing, message, since: began }));
+        copy.outage = Some(Box::new(Outage { reason: Reason::Missing, message, since: check_start }));
         return true;
     }
-    let needs_update = has_files && (was_missing || is_stale(copy.seen_time.unwrap_or(copy.verified_time), began));
+    let needs_update =
+        has_files && (was_missing || is_stale(copy.seen_time.unwrap_or(copy.verified_time), check_start));
     if needs_update {
         copy.outage.take_if(|outage| outage.is_missing());
-        copy.seen_time = Some(began);
+        copy.seen_time = Some(check_start);
     }
     needs_update
 }
@@ -130,20 +139,20 @@ pub(crate) fn reconcile(
         copy.claim.has_returned |= copy.outage.is_some() && outage.is_none() && copy.claim.changed_at > 0;
         copy.outage = outage.map(|outage| Box::new(Outage::unreachable(&outage.message, outage.since)));
     }
-    let since = status.source_outage.as_ref().map_or(now, |outage| outage.since);
+    let outage_start = status.source_outage.as_ref().map_or(now, |outage| outage.since);
     let why = source_outage(dataset, status, storages, clusters);
-    status.source_outage = why.map(|message| Box::new(Outage::unreachable(message, since)));
+    status.source_outage = why.map(|message| Box::new(Outage::unreachable(message, outage_start)));
 
     // If the cluster that scanned the sources is gone or unreachable, their bucket may have failed too. A scan by
     // another cluster shows whether it has.
     let scanning_cluster = status.source_cluster.as_ref().map(|name| clusters.get(name));
-    let is_doubtful = scanning_cluster
+    let is_scanner_away = scanning_cluster
         .is_some_and(|cluster| cluster.is_none_or(|cluster| cluster.state() == ClusterState::Unreachable));
     // When rules cover very many datasets, each dataset waits for its scheduled scan instead.
     let next_and_last_scan =
         status.protection.as_ref().and_then(|protection| protection.scan_time).zip(status.scanned_time);
-    let is_paced = next_and_last_scan.is_some_and(|(next, last)| next.duration_since(last) > PACED_SCANS);
-    if is_doubtful && !is_paced && status.source_outage.is_none() && !status.homes.is_empty() {
+    let awaits_scheduled_scan = next_and_last_scan.is_some_and(|(next, last)| next.duration_since(last) > PACED_SCANS);
+    if is_scanner_away && !awaits_scheduled_scan && status.source_outage.is_none() && !status.homes.is_empty() {
         request_scan(status);
     }
 }
@@ -163,17 +172,19 @@ fn source_outage(
     storages: &BTreeMap<String, Storage>,
     clusters: &BTreeMap<String, Cluster>,
 ) -> Option<String> {
-    let name = status.source_cluster.as_ref()?;
+    let source_cluster = status.source_cluster.as_ref()?;
     if let Some(why) = detached::refusal(dataset) {
         return Some(why);
     }
 
     // Return early if nothing is down, or if a cache engine is the dataset's source.
-    let cluster = clusters.get(name);
-    let is_away = !cluster.is_some_and(route::is_available);
-    let has_outage = || storages.values().any(|storage| storage.outage().is_some());
+    let cluster = clusters.get(source_cluster);
+    let is_cluster_away = !cluster.is_some_and(route::is_available);
+    let has_storage_outage = || storages.values().any(|storage| storage.outage().is_some());
     let has_copy_in_outage = status.homes.iter().any(|copy| copy.outage.is_some());
-    if !(is_away || has_copy_in_outage || has_outage()) || status.engines.iter().any(|engine| engine.source) {
+    if !(is_cluster_away || has_copy_in_outage || has_storage_outage())
+        || status.engines.iter().any(|engine| engine.source)
+    {
         return None;
     }
 
@@ -188,18 +199,18 @@ fn source_outage(
     if endpoints.iter().any(|endpoint| endpoint.uri.is_local()) {
         let state =
             cluster.map_or_else(|| "was removed".to_owned(), |cluster| format!("is {}", cluster.state().as_str()));
-        return is_away.then(|| format!("its cluster {name} {state}"));
+        return is_cluster_away.then(|| format!("its cluster {source_cluster} {state}"));
     }
 
     // Remote sources count as down if a Storage on their server is down, unless a scan has succeeded since.
     storages.values().find_map(|storage| {
         let outage = storage.outage().filter(|outage| outage.reason == Reason::Unreachable)?;
-        let down = sites::endpoint_of(storage)?;
+        let down_endpoint = sites::endpoint_of(storage)?;
         // A provider's default endpoint stands for many servers, so without an explicit endpoint only the same bucket
         // counts.
         let is_on_that_server = |source: &crate::protocol::desired::Endpoint| {
-            sites::is_same_server(source, &down)
-                && (!down.server().is_empty() || source.uri.authority() == down.uri.authority())
+            sites::is_same_server(source, &down_endpoint)
+                && (!down_endpoint.server().is_empty() || source.uri.authority() == down_endpoint.uri.authority())
         };
         let was_listed_since = status.is_scanned() && status.scanned_time > Some(outage.since);
         (endpoints.iter().any(is_on_that_server) && !was_listed_since)

@@ -157,19 +157,19 @@ pub struct Forecast {
 #[allow(clippy::cast_precision_loss, reason = "figures for people")]
 pub fn forecast(links: &BTreeMap<String, Link>, clusters: &BTreeMap<String, Cluster>, legs: &[Leg]) -> Forecast {
     // Sum the bytes that cross each Link.
-    let mut loads = BTreeMap::new();
+    let mut bytes_by_link = BTreeMap::new();
     for leg in legs {
         for (name, link) in links_between(links, clusters, &leg.from, &leg.to) {
-            loads.entry(name).or_insert((link, 0.0)).1 += leg.bytes as f64;
+            bytes_by_link.entry(name).or_insert((link, 0.0)).1 += leg.bytes as f64;
         }
     }
 
     // The Link that needs the longest for its bytes determines the duration.
-    let times = loads
+    let link_durations = bytes_by_link
         .iter()
         .filter_map(|(name, (link, bytes))| link.spec.highest_cap().map(|cap| (bytes / cap as f64, name, cap)));
     let mut forecast = Forecast::default();
-    if let Some((seconds, name, cap)) = times.max_by(|(one, ..), (other, ..)| one.total_cmp(other)) {
+    if let Some((seconds, name, cap)) = link_durations.max_by(|(one, ..), (other, ..)| one.total_cmp(other)) {
         forecast.seconds = Some(seconds);
         forecast
             .reasons
@@ -179,8 +179,10 @@ pub fn forecast(links: &BTreeMap<String, Link>, clusters: &BTreeMap<String, Clus
     // Mention the Links that have a price or time windows.
     let prices: BTreeMap<_, _> = legs.iter().filter_map(|leg| leg.link.as_ref().zip(leg.price_per_gb)).collect();
     forecast.reasons.extend(prices.iter().map(|(name, price)| format!("link {name} costs {price} per GB")));
-    let timed = loads.iter().filter(|(_, (link, _))| !link.spec.windows.is_empty());
-    forecast.reasons.extend(timed.map(|(name, _)| format!("link {name} carries nothing outside of its windows")));
+    let windowed_links = bytes_by_link.iter().filter(|(_, (link, _))| !link.spec.windows.is_empty());
+    forecast
+        .reasons
+        .extend(windowed_links.map(|(name, _)| format!("link {name} carries nothing outside of its windows")));
     forecast
 }
 
@@ -200,15 +202,15 @@ fn price<'a>(
     from: &Site,
     to: &Site,
 ) -> Option<Price<'a>> {
-    let priced = |(name, link): (&'a str, &'a Link)| Some((link.spec.egress_price_per_gb?, name, &link.spec));
+    let with_price = |(name, link): (&'a str, &'a Link)| Some((link.spec.egress_price_per_gb?, name, &link.spec));
     if !from.is_known() || !to.is_known() {
         // With an unknown site, take the most expensive Link that might apply. Its price is used only if the Link is
         // certain to apply, because it has `*` at the unknown end.
         let may_hold = |end: &str, site: &Site| !site.is_known() || LinkEnd::of(end).holds(site, clusters);
-        let all = links.iter().filter_map(|(name, link)| priced((name, link)));
-        let possible = all.filter(|(.., link)| may_hold(&link.from, from) && may_hold(&link.to, to));
+        let priced_links = links.iter().filter_map(|(name, link)| with_price((name, link)));
+        let possible_links = priced_links.filter(|(.., link)| may_hold(&link.from, from) && may_hold(&link.to, to));
         let is_certain = |link: &LinkSpec| (from.is_known() || link.from == "*") && (to.is_known() || link.to == "*");
-        let (price, name, link) = possible.max_by(|(one_price, _, one), (other_price, _, other)| {
+        let (price, name, link) = possible_links.max_by(|(one_price, _, one), (other_price, _, other)| {
             one_price.total_cmp(other_price).then(is_certain(one).cmp(&is_certain(other)))
         })?;
         return if is_certain(link) { Some(Price { per_gb: price, link: Some(name) }) } else { None };
@@ -216,11 +218,11 @@ fn price<'a>(
     // Within one cloud, a Link with named ends takes precedence over one with `*`, because traffic between regions
     // costs less than egress.
     let stays_inside = |link: &LinkSpec| from.is_in(&to.cloud) && link.from != "*" && link.to != "*";
-    let crossed = links_between(links, clusters, from, to).into_iter().filter_map(priced);
-    let decisive = crossed.max_by(|(one_price, _, one), (other_price, _, other)| {
+    let crossed_links = links_between(links, clusters, from, to).into_iter().filter_map(with_price);
+    let decisive_link = crossed_links.max_by(|(one_price, _, one), (other_price, _, other)| {
         stays_inside(one).cmp(&stays_inside(other)).then(one_price.total_cmp(other_price))
     });
-    match decisive {
+    match decisive_link {
         Some((per_gb, name, _)) => Some(Price { per_gb, link: Some(name) }),
         None if is_one_place(clusters, from, to) || from.is_beside(to) => Some(Price { per_gb: 0.0, link: None }),
         None => None,
@@ -238,9 +240,9 @@ pub(crate) fn leg(
     bytes: u64,
 ) -> Leg {
     let [from, to] = ends(clusters, from, to).unwrap_or_else(|| [from.clone(), to.clone()]);
-    let found = price(links, clusters, &from, &to);
-    let price_per_gb = found.map(|price| price.per_gb);
-    let link = found.and_then(|price| price.link).map(str::to_owned);
+    let link_price = price(links, clusters, &from, &to);
+    let price_per_gb = link_price.map(|price| price.per_gb);
+    let link = link_price.and_then(|price| price.link).map(str::to_owned);
     let cost = price_per_gb.map(|price| bytes as f64 * price / 1e9);
     Leg { kind, from, to, bytes, link, price_per_gb, cost }
 }

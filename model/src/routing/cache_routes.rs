@@ -83,8 +83,8 @@ impl<'a> Search<'a> {
     /// # Errors
     /// Why the first candidate was refused, if there was one.
     pub(crate) fn relay(&self) -> Result<Relayed<'a>, Option<String>> {
-        let mut refusal = None;
-        let mut waiting = None;
+        let mut first_refusal = None;
+        let mut unavailable_relay = None;
         // The candidates are other clusters' sources and copies, then their complete caches if the reader can use them.
         let places = self.relayable().map(|(owner, source)| (owner, Some(source)));
         let lacks_files = self.caches.binary_search(&self.reader).is_err();
@@ -94,11 +94,13 @@ impl<'a> Search<'a> {
                 Ok(relay) if relay.away.is_none() && !source.is_some_and(|source| source.has_outage) => {
                     return Ok(relay);
                 }
-                Ok(relay) => waiting = waiting.or(Some(relay)),
-                Err(why) => refusal = refusal.or_else(|| Some(format!("cluster {owner} cannot relay it: {why}"))),
+                Ok(relay) => unavailable_relay = unavailable_relay.or(Some(relay)),
+                Err(why) => {
+                    first_refusal = first_refusal.or_else(|| Some(format!("cluster {owner} cannot relay it: {why}")));
+                }
             }
         }
-        waiting.ok_or(refusal)
+        unavailable_relay.ok_or(first_refusal)
     }
 
     /// Whether the reader's agent should test its connection to `source`. That is useful if the source belongs to
@@ -139,8 +141,8 @@ impl<'a> Search<'a> {
         if !self.scope.may_use(owner, needs_own_machine) {
             return Err(self.scope.refusal(Some(owner)));
         }
-        let needed = [features::RELAYED_CACHES.to_owned()];
-        let too_old = |name: &str| features::cluster_too_old(self.clusters.get(name)?, &needed);
+        let needed_features = [features::RELAYED_CACHES.to_owned()];
+        let too_old = |name: &str| features::cluster_too_old(self.clusters.get(name)?, &needed_features);
         if let Some(why) = too_old(owner).or_else(|| too_old(self.reader)).or_else(|| source?.identity_refusal(cluster))
         {
             return Err(why);

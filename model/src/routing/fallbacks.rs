@@ -11,43 +11,44 @@ use crate::routing::route::{self, Source};
 /// The most fallbacks for one version. Each failing fallback may delay a read by three seconds.
 pub const MAX_FALLBACKS: usize = 3;
 
-/// Chooses the fallbacks among `sources` that the agent of `cluster` can read instead of `first`, nearest first.
+/// Chooses the fallbacks among `sources` that the agent of `cluster` can read instead of `primary_source`,
+/// nearest first.
 ///
 /// If there are too many, those in different clusters are preferred, because one outage may affect a whole cluster.
-pub fn choose(first: &Source, sources: &[Source], cluster: &Cluster) -> Vec<Fallback> {
+pub fn choose(primary_source: &Source, sources: &[Source], cluster: &Cluster) -> Vec<Fallback> {
     if !features::supports(cluster, features::READ_FALLBACKS) {
         return Vec::new();
     }
     let is_usable = |source: &&Source| {
-        source.endpoints != first.endpoints
+        source.endpoints != primary_source.endpoints
             && !source.endpoints.iter().any(|endpoint| endpoint.uri.is_engine())
             && source.identity_refusal(cluster).is_none()
             && features::needed_to_read(&source.endpoints).iter().all(|feature| features::supports(cluster, feature))
     };
 
     // Rank the usable sources by nearness, and note for each whether a nearer one is in the same cluster.
-    let mut remaining: Vec<Source> = sources.iter().filter(is_usable).cloned().collect();
-    let mut ranked = Vec::new();
-    let mut clusters = BTreeSet::from([first.cluster.clone()]);
-    let mut used_endpoints = first.endpoints.clone();
-    while let Some(next) = route::nearest(&remaining, &cluster.metadata.name).cloned() {
-        remaining.retain(|source| source.endpoints != next.endpoints);
-        if !confuses_secrets(&used_endpoints, &next.endpoints) {
-            used_endpoints.extend(next.endpoints.iter().cloned());
-            let shares_cluster = !clusters.insert(next.cluster.clone());
-            ranked.push((ranked.len(), shares_cluster, next));
+    let mut unranked_sources: Vec<Source> = sources.iter().filter(is_usable).cloned().collect();
+    let mut ranked_sources = Vec::new();
+    let mut used_clusters = BTreeSet::from([primary_source.cluster.clone()]);
+    let mut used_endpoints = primary_source.endpoints.clone();
+    while let Some(nearest_source) = route::nearest(&unranked_sources, &cluster.metadata.name).cloned() {
+        unranked_sources.retain(|source| source.endpoints != nearest_source.endpoints);
+        if !confuses_secrets(&used_endpoints, &nearest_source.endpoints) {
+            used_endpoints.extend(nearest_source.endpoints.iter().cloned());
+            let shares_cluster = !used_clusters.insert(nearest_source.cluster.clone());
+            ranked_sources.push((ranked_sources.len(), shares_cluster, nearest_source));
         }
     }
     // Prefer sources without an outage, then those in a cluster of their own. Then restore the order of nearness.
-    ranked.sort_by_key(|(_, shares_cluster, source)| (source.has_outage, *shares_cluster));
-    ranked.truncate(MAX_FALLBACKS);
-    ranked.sort_by_key(|(rank, ..)| *rank);
+    ranked_sources.sort_by_key(|(_, shares_cluster, source)| (source.has_outage, *shares_cluster));
+    ranked_sources.truncate(MAX_FALLBACKS);
+    ranked_sources.sort_by_key(|(rank, ..)| *rank);
     let fallback = |(_, _, source): (usize, bool, Source)| Fallback {
         may_change: source.is_mirror || source.root.is_none(),
         is_copy: source.root.is_some(),
         sources: source.endpoints,
     };
-    ranked.into_iter().map(fallback).collect()
+    ranked_sources.into_iter().map(fallback).collect()
 }
 
 /// Whether the two lists refer to different Secrets with the same name, such as one on the hub and one in a cluster. An

@@ -90,34 +90,39 @@ impl Prices<'_> {
     /// The priced legs of a pass: any server-side copy, the reads from each source site, any relay, the write, and any
     /// read-back from the target.
     pub(crate) fn legs(&self, route: &Route, target: &Storage, traffic: &Traffic) -> Vec<Leg> {
-        let reader = self.reader(route);
-        let agent = self.sites.of_agent(&route.executor);
-        let sources = self.sites.of_source(&route.source);
-        let store = self.sites.of_target(target, &route.executor);
+        let reader_site = self.reader(route);
+        let agent_site = self.sites.of_agent(&route.executor);
+        let source_sites = self.sites.of_source(&route.source);
+        let target_site = self.sites.of_target(target, &route.executor);
         let mut legs = Vec::new();
         if traffic.copied.bytes > 0
-            && let Some(source) = sources.first()
+            && let Some(source) = source_sites.first()
         {
-            legs.push(self.leg(LegKind::ServerSide, source, &store, traffic.copied.bytes));
+            legs.push(self.leg(LegKind::ServerSide, source, &target_site, traffic.copied.bytes));
         }
         // The bytes that are read at one site, or at all sites for `None`.
-        let read_at = |site: Option<&Site>| {
-            let chosen =
-                sources.iter().zip(&traffic.read).filter(|(located, _)| site.is_none_or(|site| site == *located));
-            chosen.fold(Payload::default(), |sum, (_, read)| sum + *read).bytes
+        let bytes_read_at = |site: Option<&Site>| {
+            let matching_reads = source_sites
+                .iter()
+                .zip(&traffic.read)
+                .filter(|(source_site, _)| site.is_none_or(|site| site == *source_site));
+            matching_reads.fold(Payload::default(), |sum, (_, read)| sum + *read).bytes
         };
         // Empty legs stay in the plan, since the source may change before the pass lists it.
-        if !sources.is_empty() && (legs.is_empty() || read_at(None) > 0) {
-            let distinct = sources.iter().enumerate().filter(|(index, site)| !sources[..*index].contains(site));
-            legs.extend(distinct.map(|(_, site)| self.leg(LegKind::Read, site, &reader, read_at(Some(site)))));
+        if !source_sites.is_empty() && (legs.is_empty() || bytes_read_at(None) > 0) {
+            let distinct_sites =
+                source_sites.iter().enumerate().filter(|(index, site)| !source_sites[..*index].contains(site));
+            legs.extend(
+                distinct_sites.map(|(_, site)| self.leg(LegKind::Read, site, &reader_site, bytes_read_at(Some(site)))),
+            );
             if route.relay.is_some() {
-                legs.push(self.leg(LegKind::Relay, &reader, &agent, read_at(None)));
+                legs.push(self.leg(LegKind::Relay, &reader_site, &agent_site, bytes_read_at(None)));
             }
-            legs.push(self.leg(LegKind::Write, &agent, &store, traffic.written.bytes));
+            legs.push(self.leg(LegKind::Write, &agent_site, &target_site, traffic.written.bytes));
         }
         let read_back_bytes = self.read_back(target, traffic).bytes;
         if read_back_bytes > 0 {
-            legs.push(self.leg(LegKind::ReadBack, &store, &agent, read_back_bytes));
+            legs.push(self.leg(LegKind::ReadBack, &target_site, &agent_site, read_back_bytes));
         }
         legs
     }
@@ -204,14 +209,14 @@ impl Prices<'_> {
         {
             // Restoring is priced per GB and per thousand objects, by the nearest Storage that has either price.
             let cost = self.storages_at(source).find_map(|Storage { spec, .. }| {
-                let parts = [
+                let units_and_prices = [
                     (objects.bytes as f64 / 1e9, spec.price_per_gb_restored),
                     (objects.requests as f64 / 1e3, spec.price_per_thousand_restores),
                 ];
-                parts.into_iter().filter_map(|(units, price)| Some(units * price?)).reduce(|a, b| a + b)
+                units_and_prices.into_iter().filter_map(|(units, price)| Some(units * price?)).reduce(|a, b| a + b)
             });
-            let of_source = ArchivedObjects { files: objects.requests, bytes: objects.bytes, cost };
-            plan.archived = Some(plan.archived.map_or(of_source, |others| others + of_source));
+            let source_totals = ArchivedObjects { files: objects.requests, bytes: objects.bytes, cost };
+            plan.archived = Some(plan.archived.map_or(source_totals, |earlier_totals| earlier_totals + source_totals));
             if restores {
                 plan.cost = plan.cost.zip(cost).map(|(sum, cost)| sum + cost);
             }
@@ -240,34 +245,38 @@ impl Prices<'_> {
 
         // Count the requests to each object store.
         let sources = &route.source.endpoints;
-        let written_to = sites::endpoint_of(target);
+        let target_endpoint = sites::endpoint_of(target);
         let listing = Payload { bytes: 0, requests: files / PAGE + 1 };
         // A server-side copy reads the object's metadata at both ends. The target is listed before and after the pass.
-        let at_sources = sources.iter().enumerate().filter_map(|(index, source)| {
+        let source_requests = sources.iter().enumerate().filter_map(|(index, source)| {
             let reads = traffic.read.get(index).copied().unwrap_or_default() + traffic.copied;
             self.requests(source, reads.requests, listing.requests.div_ceil(sources.len() as u64))
         });
         // Reusing a file of the target counts as two reads and one write there.
         let reads = self.read_back(target, traffic) + traffic.copied + traffic.reused + traffic.reused;
         let writes = traffic.written + traffic.copied + traffic.reused + listing + listing;
-        plan.requests = at_sources
-            .chain(written_to.iter().filter_map(|written| self.requests(written, reads.requests, writes.requests)))
+        plan.requests = source_requests
+            .chain(
+                target_endpoint.iter().filter_map(|endpoint| self.requests(endpoint, reads.requests, writes.requests)),
+            )
             .collect();
 
         // Sum the costs. If a leg has no price, the total is unknown and the plan says what the user must declare.
-        let located = sources.iter().zip(self.sites.of_source(&route.source));
-        let located: Vec<_> = located
-            .chain(written_to.iter().map(|written| (written, self.sites.of_target(target, &route.executor))))
+        let located_sources = sources.iter().zip(self.sites.of_source(&route.source));
+        let located_endpoints: Vec<_> = located_sources
+            .chain(target_endpoint.iter().map(|endpoint| (endpoint, self.sites.of_target(target, &route.executor))))
             .collect();
-        let unplaced = located.iter().find(|(_, site)| !site.is_known()).map(|(endpoint, _)| *endpoint);
-        let in_clouds = located.iter().filter(|(_, site)| !site.cloud.is_empty());
-        let uncharged = in_clouds.filter_map(|(endpoint, _)| self.uncharged(endpoint));
-        plan.unpriced.extend(plan.legs.iter().filter(|leg| leg.cost.is_none()).map(|leg| remedy(leg, unplaced)));
+        let unplaced_endpoint =
+            located_endpoints.iter().find(|(_, site)| !site.is_known()).map(|(endpoint, _)| *endpoint);
+        let cloud_endpoints = located_endpoints.iter().filter(|(_, site)| !site.cloud.is_empty());
+        let uncharged_notes = cloud_endpoints.filter_map(|(endpoint, _)| self.uncharged(endpoint));
+        plan.unpriced
+            .extend(plan.legs.iter().filter(|leg| leg.cost.is_none()).map(|leg| remedy(leg, unplaced_endpoint)));
         plan.unpriced.dedup();
         let costs = plan.legs.iter().map(|leg| leg.cost).chain(plan.requests.iter().map(|requests| requests.cost));
         plan.cost = plan.unpriced.is_empty().then(|| costs.flatten().fold(0.0, |sum, cost| sum + cost));
         if plan.cost.is_some() {
-            plan.reasons.extend(uncharged);
+            plan.reasons.extend(uncharged_notes);
         }
 
         // Estimate the duration from the Links' caps.
@@ -277,25 +286,26 @@ impl Prices<'_> {
     }
 }
 
-/// Advice on what to declare so that a leg gets a price. `unplaced` is an endpoint whose cloud and region are unknown,
+/// Advice on what to declare so that a leg gets a price. `unplaced_endpoint` is one whose cloud and region are unknown,
 /// if there is one.
-fn remedy(Leg { from, to, .. }: &Leg, unplaced: Option<&Endpoint>) -> String {
+fn remedy(Leg { from, to, .. }: &Leg, unplaced_endpoint: Option<&Endpoint>) -> String {
     if (!from.is_known() || !to.is_known())
-        && let Some(Endpoint { uri, .. }) = unplaced
+        && let Some(Endpoint { uri, .. }) = unplaced_endpoint
     {
         return format!(
             "nothing says where {uri} is: set its cloud and region (for a dataset, `fluvial dataset set-source NAME \
              --cloud CLOUD --region REGION`), or create a Storage that contains it"
         );
     }
-    let mut text =
+    let mut advice =
         format!("no Link from {from} to {to} has a price: create one with egressPricePerGB (0 if it is free)");
     for (site, other) in [(from, to), (to, from)] {
         if site.cloud.is_empty() && !other.cloud.is_empty() {
-            text += &format!(", or give cluster {site} the labels fluvial.io/cloud and topology.kubernetes.io/region");
+            advice +=
+                &format!(", or give cluster {site} the labels fluvial.io/cloud and topology.kubernetes.io/region");
         } else if site.is_in(&other.cloud) && site.region.is_empty() {
-            text += &format!(", or declare the region of {site}");
+            advice += &format!(", or declare the region of {site}");
         }
     }
-    text
+    advice
 }

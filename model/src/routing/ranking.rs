@@ -69,12 +69,12 @@ pub struct Candidate {
 pub fn rank(inputs: &Inputs<'_>) -> Vec<Candidate> {
     // Select all eligible clusters: no count, and no previous selection.
     let choice = ClusterChoice { count: None, ..inputs.choice.clone() };
-    let chosen = placement::place(&choice, inputs.clusters.values(), &[], None);
-    let refused = |name: &String| {
-        if chosen.clusters.binary_search(name).is_ok() {
+    let selection = placement::place(&choice, inputs.clusters.values(), &[], None);
+    let refusal_of = |name: &String| {
+        if selection.clusters.binary_search(name).is_ok() {
             return None;
         }
-        chosen.reasons.get(name).map(|why| why.trim_start_matches("not chosen: ").to_owned())
+        selection.reasons.get(name).map(|why| why.trim_start_matches("not chosen: ").to_owned())
     };
 
     // Find the version that the job reads, and the caches, sources and copies that have it.
@@ -83,43 +83,47 @@ pub fn rank(inputs: &Inputs<'_>) -> Vec<Candidate> {
         Some(version) => (Some(&version.root), version.bytes),
         None => status.map_or((None, 0), |status| (status.root.as_ref(), status.total_bytes)),
     };
-    let complete = complete_caches(inputs.caches, root, total_bytes);
-    let named = inputs.version.and_then(|version| version.root.parse().ok());
+    let clusters_with_version = complete_caches(inputs.caches, root, total_bytes);
+    let named_root = inputs.version.and_then(|version| version.root.parse().ok());
     // A version that is gone is ranked like the current one, so that its job fails with that reason and does not wait.
-    let sources = named
+    let sources = named_root
         .map(|root| reads::sources(inputs.dataset, inputs.storages, root))
-        .filter(|sources| !sources.is_empty() || !complete.is_empty())
+        .filter(|sources| !sources.is_empty() || !clusters_with_version.is_empty())
         .unwrap_or_else(|| route::sources(inputs.dataset, inputs.storages));
 
     // Evaluate each cluster by how much of that version it has cached and how it would get the rest.
-    let current = inputs.caches.iter().filter_map(|cache| Some((cache.spec.cluster.as_str(), cache.status.as_ref()?)));
-    let cached: BTreeMap<&str, u64> =
-        current.filter_map(|(cluster, cache)| Some((cluster, cache.cached_bytes_of(root?)?))).collect();
-    let candidate = |(name, cluster): (&String, &Cluster)| {
-        let cached_bytes = cached.get(name.as_str()).copied().unwrap_or(0);
-        let cache = cluster.status.as_ref();
+    let cache_statuses =
+        inputs.caches.iter().filter_map(|cache| Some((cache.spec.cluster.as_str(), cache.status.as_ref()?)));
+    let cached_bytes_by_cluster: BTreeMap<&str, u64> =
+        cache_statuses.filter_map(|(cluster, cache)| Some((cluster, cache.cached_bytes_of(root?)?))).collect();
+    let evaluate_cluster = |(name, cluster): (&String, &Cluster)| {
+        let cached_bytes = cached_bytes_by_cluster.get(name.as_str()).copied().unwrap_or(0);
+        let cluster_status = cluster.status.as_ref();
         let unevaluated = Candidate {
             cluster: name.clone(),
             cached_bytes,
             missing_bytes: total_bytes.saturating_sub(cached_bytes),
-            room_bytes: cache.map_or(0, |cache| cache.capacity_bytes.saturating_sub(cache.used_bytes)),
+            room_bytes: cluster_status.map_or(0, |status| status.capacity_bytes.saturating_sub(status.used_bytes)),
             ..Candidate::default()
         };
-        evaluate(inputs, &sources, &complete, refused(name), unevaluated)
+        evaluate(inputs, &sources, &clusters_with_version, refusal_of(name), unevaluated)
     };
-    let mut all: Vec<Candidate> = inputs.clusters.iter().map(candidate).collect();
-    all.sort_by(best_first);
-    all
+    let mut candidates: Vec<Candidate> = inputs.clusters.iter().map(evaluate_cluster).collect();
+    candidates.sort_by(best_first);
+    candidates
 }
 
 /// The clusters whose native caches have a whole version, in the order of their names.
-fn complete_caches<'a>(caches: &'a [CacheLocation], root: Option<&String>, bytes: u64) -> Vec<&'a str> {
+fn complete_caches<'a>(caches: &'a [CacheLocation], root: Option<&String>, version_bytes: u64) -> Vec<&'a str> {
     let is_complete = |cache: &&CacheLocation| {
         cache.status.as_ref().filter(|status| status.engine == NATIVE).is_some_and(|status| {
-            let pinned = status.versions.iter().map(|version| (&version.root, &version.phase, version.cached_bytes));
-            pinned.chain([(&status.root, &status.phase, status.cached_bytes)]).any(|(cached_root, phase, cached)| {
-                cached_root.as_ref() == root && phase == CachePhase::Ready.as_str() && cached == bytes
-            })
+            let pinned_versions =
+                status.versions.iter().map(|version| (&version.root, &version.phase, version.cached_bytes));
+            pinned_versions.chain([(&status.root, &status.phase, status.cached_bytes)]).any(
+                |(cached_root, phase, cached_bytes)| {
+                    cached_root.as_ref() == root && phase == CachePhase::Ready.as_str() && cached_bytes == version_bytes
+                },
+            )
         })
     };
     let mut clusters: Vec<&str> = caches.iter().filter(is_complete).map(|cache| cache.spec.cluster.as_str()).collect();
@@ -146,17 +150,17 @@ pub(crate) fn best_first(a: &Candidate, b: &Candidate) -> Ordering {
 
 /// Completes `candidate` with whether and how its cluster can fetch the missing data, and at what time and cost.
 ///
-/// `caches` names the clusters that have the whole version cached. `refused` is the reason why placement excludes this
+/// `caches` names the clusters that have the whole version cached. `placement_refusal` says why placement excludes this
 /// cluster, if it does.
 fn evaluate(
     inputs: &Inputs<'_>,
     sources: &[Source],
     caches: &[&str],
-    refused: Option<String>,
+    placement_refusal: Option<String>,
     mut candidate: Candidate,
 ) -> Candidate {
-    candidate.fits = refused.is_none();
-    candidate.reasons.extend(refused);
+    candidate.fits = placement_refusal.is_none();
+    candidate.reasons.extend(placement_refusal);
     // A cluster that has everything cached needs no route, so it fits even if it cannot reach the sources.
     if candidate.missing_bytes == 0 {
         candidate.reasons.push("has the whole dataset cached".to_owned());
@@ -176,7 +180,7 @@ fn evaluate(
     let scope = Scope::of(grants, &dataset.metadata);
     let search = Search { dataset, clusters, scope, reader: &name, sources: &sources, caches };
     let sites = Sites::new(dataset, inputs.storages, clusters);
-    let origins = match search.choose(route::nearest(&sources, &name)) {
+    let origin_sites = match search.choose(route::nearest(&sources, &name)) {
         Ok(CacheRoute::Direct(source)) => {
             candidate.reasons.push(match source.cluster.as_deref().unwrap_or_default() {
                 from if from == name => {
@@ -202,17 +206,24 @@ fn evaluate(
     };
 
     // Estimate the time and the cost of fetching the missing bytes from those sites.
-    let agent = sites.of_agent(&name);
+    let agent_site = sites.of_agent(&name);
     let bytes = candidate.missing_bytes;
     // An assumed site is treated as known here, because a guess is good enough for comparing clusters.
-    let read = |site| {
-        bandwidth::leg(inputs.links, inputs.clusters, LegKind::Read, &Site { assumed: false, ..site }, &agent, bytes)
+    let read_leg_from = |site| {
+        bandwidth::leg(
+            inputs.links,
+            inputs.clusters,
+            LegKind::Read,
+            &Site { assumed: false, ..site },
+            &agent_site,
+            bytes,
+        )
     };
     // It is not known how the missing bytes are spread over the sources, so all are priced at the most expensive one.
-    let dearest = origins.into_iter().map(read).reduce(|a, b| if b.cost > a.cost { b } else { a });
-    let forecast = bandwidth::forecast(inputs.links, inputs.clusters, dearest.as_slice());
+    let costliest_leg = origin_sites.into_iter().map(read_leg_from).reduce(|a, b| if b.cost > a.cost { b } else { a });
+    let forecast = bandwidth::forecast(inputs.links, inputs.clusters, costliest_leg.as_slice());
     candidate.seconds = forecast.seconds;
-    candidate.cost = dearest.and_then(|leg| leg.link.and(leg.cost));
+    candidate.cost = costliest_leg.and_then(|leg| leg.link.and(leg.cost));
     candidate.reasons.extend(forecast.reasons);
     if candidate.room_bytes < candidate.missing_bytes {
         candidate.reasons.push("its cache has no room for the whole dataset".to_owned());

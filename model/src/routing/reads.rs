@@ -139,7 +139,7 @@ pub fn no_copy_left(dataset: &Dataset, root: &str) -> String {
 pub(crate) fn version_gone(dataset: &Dataset, version: &Version) -> String {
     let tag = version.tags.first().map(|tag| format!(" ({tag})")).unwrap_or_default();
     let is_at_sources = dataset.status.as_ref().is_some_and(|status| status.version_at_sources() == Some(version));
-    if let Some(why) = detached::refusal(dataset).filter(|_| is_at_sources) {
+    if is_at_sources && let Some(why) = detached::refusal(dataset) {
         return format!(
             "version {}{tag} of dataset \"{}\" is only at its source: {why}",
             version.number, dataset.metadata.name
@@ -256,34 +256,45 @@ pub fn candidates(
 ) -> Vec<Candidate> {
     // Machines are compared by boot ID alone. A sandboxed client has its own mount namespace, but still shares the
     // loopback interface and sockets with an agent on its machine.
-    let boot = client.machine.split_whitespace().next();
-    let mut ranked = Vec::new();
+    let client_boot_id = client.machine.split_whitespace().next();
+    let mut ranked_candidates = Vec::new();
     for cluster in clusters {
         let name = &cluster.metadata.name;
-        let preferred = name == client.cluster;
-        let cache = caches.get(name);
-        let local = boot.is_some()
-            && boot == cluster.status.as_ref().and_then(|status| status.machine.split_whitespace().next());
+        let is_preferred = name == client.cluster;
+        let cached_bytes = caches.get(name);
+        let is_on_client_machine = client_boot_id.is_some()
+            && client_boot_id == cluster.status.as_ref().and_then(|status| status.machine.split_whitespace().next());
         for (index, source) in sources.iter().enumerate() {
             if features::reads_area(&source.endpoints) && !features::supports(cluster, features::KEPT_VERSIONS) {
                 continue;
             }
             let is_lent = source.identity_refusal(cluster).is_none();
             // A folder that may be shared is tried only by the preferred cluster and by clusters with a cache.
-            if source.reached_by(name) || (source.maybe_shared && (preferred || cache.is_some())) {
-                let ready = cluster.state() == ClusterState::Ready;
-                let own = source.cluster.as_ref() == Some(name);
+            if source.reached_by(name) || (source.maybe_shared && (is_preferred || cached_bytes.is_some())) {
+                let is_ready = cluster.state() == ClusterState::Ready;
+                let is_own_source = source.cluster.as_ref() == Some(name);
                 let candidate = Candidate {
                     cluster: name.clone(),
                     source: source.clone(),
-                    cached: cache.is_some(),
-                    local,
+                    cached: cached_bytes.is_some(),
+                    local: is_on_client_machine,
                     is_lent,
                 };
-                ranked.push(((is_lent, preferred, ready, local, cache, Reverse(index), own), candidate));
+                ranked_candidates.push((
+                    (
+                        is_lent,
+                        is_preferred,
+                        is_ready,
+                        is_on_client_machine,
+                        cached_bytes,
+                        Reverse(index),
+                        is_own_source,
+                    ),
+                    candidate,
+                ));
             }
         }
     }
-    ranked.sort_by_key(|(rank, _)| Reverse(*rank));
-    ranked.into_iter().map(|(_, candidate)| candidate).collect()
+    ranked_candidates.sort_by_key(|(rank, _)| Reverse(*rank));
+    ranked_candidates.into_iter().map(|(_, candidate)| candidate).collect()
 }

@@ -39,26 +39,27 @@ impl Path {
     /// The connections that are now allowed from `reader` to the serving cluster `owner`. A path is returned even if
     /// none is allowed, so that work that has begun keeps its relay and waits.
     pub(crate) fn current(owner: &str, reader: &str, clusters: &BTreeMap<String, Cluster>, scope: Scope<'_>) -> Self {
-        let status = |name: &str| clusters.get(name).and_then(|cluster| cluster.status.as_ref());
+        let status_of = |name: &str| clusters.get(name).and_then(|cluster| cluster.status.as_ref());
         let through_hub = hub_refusal(owner, reader, clusters, scope).is_none();
         // The address at which `caller` can dial the cluster `name`; empty if there is no useful one.
         let address = |name: &str, caller: &str| {
-            let address = status(name).map_or("", advertised);
+            let address = status_of(name).map_or("", advertised);
             // If the caller is in another Kubernetes cluster, a Service name leads to the caller's own agent and is
             // useless. A caller outside Kubernetes may resolve it, so the name is tried if there is no path through a
             // hub.
             let is_useless = is_service_name(address)
-                && (through_hub || status(caller).is_some_and(|status| is_service_name(&status.address)));
+                && (through_hub || status_of(caller).is_some_and(|status| is_service_name(&status.address)));
             if is_useless { String::new() } else { address.to_owned() }
         };
-        let limits = [owner, reader].into_iter().filter_map(|name| status(name)?.hub_relay.as_ref()?.bytes_per_second);
+        let hub_limits =
+            [owner, reader].into_iter().filter_map(|name| status_of(name)?.hub_relay.as_ref()?.bytes_per_second);
         Self {
             owner: owner.to_owned(),
             address: address(owner, reader),
             peer_address: address(reader, owner),
             through_hub,
-            hub_limit: limits.min(),
-            direct_failure: status(reader).and_then(|status| status.unreachable_peers.get(owner).cloned()),
+            hub_limit: hub_limits.min(),
+            direct_failure: status_of(reader).and_then(|status| status.unreachable_peers.get(owner).cloned()),
         }
     }
 

@@ -142,13 +142,15 @@ pub(crate) fn prefer_objects(sources: &mut [Source], target: &Uri) {
 /// own sources are left out if the dataset is rolled back to a version that they no longer have.
 pub fn sources(dataset: &Dataset, storages: &BTreeMap<String, Storage>) -> Vec<Source> {
     let Some(status) = &dataset.status else { return own_sources(dataset, storages) };
-    let mut found = status.root.as_ref().map(|root| copies(status, storages, root, false)).unwrap_or_default();
+    let outlasts_passes = false;
+    let mut places =
+        status.root.as_ref().map(|root| copies(status, storages, root, outlasts_passes)).unwrap_or_default();
     if status.rollback.is_none() || status.version_at_sources().is_some_and(|version| version.number == status.version)
     {
-        found.extend(own_sources(dataset, storages));
+        places.extend(own_sources(dataset, storages));
     }
-    found.sort_by_key(|source| source.has_outage);
-    found
+    places.sort_by_key(|source| source.has_outage);
+    places
 }
 
 /// The copies that hold the version `root`, the most reliable first.
@@ -168,12 +170,12 @@ pub(crate) fn copies(
             copy.outage.is_some() || storages.get(&copy.storage).is_some_and(|storage| storage.outage().is_some());
         (has_outage, !copy.holds_whole(root), copy.keeping.replaced_by.is_some(), copy.mirror)
     });
-    let source = |copy: &DatasetCopy| {
-        let plain = || if copy.is_ready_with(root) { copy_source(copy, storages) } else { None };
-        let kept = || version_source(copy, storages, root);
-        if copy.mirror && outlasts_passes { kept().or_else(plain) } else { plain().or_else(kept) }
+    let source_of = |copy: &DatasetCopy| {
+        let read_plain = || if copy.is_ready_with(root) { copy_source(copy, storages) } else { None };
+        let read_kept = || version_source(copy, storages, root);
+        if copy.mirror && outlasts_passes { read_kept().or_else(read_plain) } else { read_plain().or_else(read_kept) }
     };
-    holders.into_iter().filter_map(source).collect()
+    holders.into_iter().filter_map(source_of).collect()
 }
 
 /// The damaged copies that have files of a version. Each file that is read from such a copy is first checked against
@@ -225,7 +227,7 @@ pub(crate) fn own_sources(dataset: &Dataset, storages: &BTreeMap<String, Storage
     if !endpoints.is_empty() && engines().next().is_none() && detached::refusal(dataset).is_none() {
         let cluster = status.and_then(|status| status.source_cluster.clone());
         let is_in_storage =
-            owners(&endpoints, storages).iter().any(|owner| cluster.as_ref().is_none_or(|own| own == owner));
+            owners(&endpoints, storages).iter().any(|owner| cluster.as_ref().is_none_or(|scanner| scanner == owner));
         let is_tied_to_cluster =
             registration::cluster_of(dataset).or(registration::former_cluster_of(dataset)).is_some() || is_in_storage;
         let maybe_shared = endpoints.iter().any(|endpoint| endpoint.uri.is_local()) && !is_tied_to_cluster;
@@ -258,8 +260,10 @@ pub fn refreshed_sources(
 ) -> Option<Vec<Endpoint>> {
     let is_same =
         |(old, new): (&Endpoint, &Endpoint)| old.uri == new.uri && old.path == new.path && old.filter == new.filter;
-    let homes = dataset.status.iter().flat_map(|status| &status.homes).filter_map(|copy| copy_source(copy, storages));
-    let mut candidates: Vec<_> = homes.chain(own_sources(dataset, storages)).map(|source| source.endpoints).collect();
+    let copy_sources =
+        dataset.status.iter().flat_map(|status| &status.homes).filter_map(|copy| copy_source(copy, storages));
+    let mut candidates: Vec<_> =
+        copy_sources.chain(own_sources(dataset, storages)).map(|source| source.endpoints).collect();
     candidates.retain(|endpoints| endpoints.len() == assigned.len() && assigned.iter().zip(endpoints).all(is_same));
     // Several candidates can match, because the same URI may exist on two servers and a mirror may also be the source.
     // The closest match is taken.
@@ -272,14 +276,15 @@ pub fn refreshed_sources(
 /// `Some(true)` if the credentials are also the same; `Some(false)` if they are in different Secrets, whose values only
 /// the agent can compare. The agent also detects whether the store supports it.
 pub fn server_side(source: &Source, target: &Endpoint) -> Option<bool> {
-    let [from] = source.endpoints.as_slice() else { return None };
+    let [source_endpoint] = source.endpoints.as_slice() else { return None };
     let is_plain = |endpoint: &Endpoint| endpoint.uri.is_object_store() && endpoint.path.is_empty();
-    let option = |key: &str| from.options.get(key) == target.options.get(key);
-    let same_store =
-        from.uri.scheme() == target.uri.scheme() && ["endpoint", "region", "account_name"].into_iter().all(option);
-    let same_identity = from.identity.is_some() == target.identity.is_some()
-        && ["profile", "role_arn", "impersonate_service_account", "client_id"].into_iter().all(option);
-    (is_plain(from) && is_plain(target) && same_store && same_identity).then(|| from.secrets == target.secrets)
+    let has_same_option = |key: &str| source_endpoint.options.get(key) == target.options.get(key);
+    let same_store = source_endpoint.uri.scheme() == target.uri.scheme()
+        && ["endpoint", "region", "account_name"].into_iter().all(has_same_option);
+    let same_identity = source_endpoint.identity.is_some() == target.identity.is_some()
+        && ["profile", "role_arn", "impersonate_service_account", "client_id"].into_iter().all(has_same_option);
+    (is_plain(source_endpoint) && is_plain(target) && same_store && same_identity)
+        .then(|| source_endpoint.secrets == target.secrets)
 }
 
 /// The clusters of the Storages that contain any of these local endpoints.
@@ -374,14 +379,14 @@ pub(crate) fn relayed_by(
     scope: Scope<'_>,
 ) -> Result<Route, NoRoute> {
     let mut search = Search { cluster: executor, ..Search::new(target, clusters, scope) };
-    let plan = format!("relay from {} by {executor} through {through}", source.what);
+    let route_text = format!("relay from {} by {executor} through {through}", source.what);
     // Check that each of the two clusters is granted, is available and can open its end.
     for (name, is_only_way) in [(through, source.is_only_in(through)), (executor, search.is_local)] {
+        if !scope.may_use(name, is_only_way) {
+            search.refuse_without_grant(&route_text, name);
+            continue;
+        }
         let why = match clusters.get(name) {
-            _ if !scope.may_use(name, is_only_way) => {
-                search.refuse_without_grant(&plan, name);
-                continue;
-            }
             None => Some(format!("there is no cluster {name}")),
             Some(cluster) if !is_available(cluster) => {
                 search.refused.may_change = cluster.metadata.deletion_timestamp.is_none();
@@ -391,12 +396,14 @@ pub(crate) fn relayed_by(
             Some(_) if !source.reached_by(name) => Some(format!("{name} does not reach {}", place(source))),
             Some(cluster) => source.identity_refusal(cluster),
         };
-        why.into_iter().for_each(|why| search.refuse(format!("{plan}: {why}")));
+        if let Some(why) = why {
+            search.refuse(format!("{route_text}: {why}"));
+        }
     }
 
     // If both can, connect them as though the source belonged to the cluster `through`.
-    let served = Source { cluster: Some(through.to_owned()), ..source.clone() };
-    let route = if search.refused.reasons.is_empty() { search.relayed(&served) } else { None };
+    let served_source = Source { cluster: Some(through.to_owned()), ..source.clone() };
+    let route = if search.refused.reasons.is_empty() { search.relayed(&served_source) } else { None };
     route.map(|route| Route { source: source.clone(), ..route }).ok_or(search.refused)
 }
 
@@ -495,8 +502,8 @@ impl<'a> Search<'a> {
         let owner = source.cluster.as_deref();
         let mut executors: Vec<&str> = [Some(self.cluster), owner].into_iter().flatten().collect();
         if !self.is_local && !self.scope.may_choose(self.cluster) {
-            let others = self.clusters.keys().map(String::as_str).filter(|name| Some(*name) != owner);
-            executors.extend(others.filter(|name| self.scope.may_choose(name) && source.reached_by(name)));
+            let other_clusters = self.clusters.keys().map(String::as_str).filter(|name| Some(*name) != owner);
+            executors.extend(other_clusters.filter(|name| self.scope.may_choose(name) && source.reached_by(name)));
         }
         executors.into_iter().find_map(|executor| self.by_agent(executor, source))
     }
@@ -504,35 +511,40 @@ impl<'a> Search<'a> {
     /// The route on which the agent of `executor` both reads the source and writes the target. If it cannot, records
     /// the reason and returns `None`.
     fn by_agent(&mut self, executor: &str, source: &Source) -> Option<Route> {
-        let name = match (executor == self.cluster, source.cluster.as_deref() == Some(self.cluster)) {
+        let route_name = match (executor == self.cluster, source.cluster.as_deref() == Some(self.cluster)) {
             (true, true) => "local",
             (true, false) => "pull",
             (false, _) => "push",
         };
-        let plan = format!("{name} from {} by {executor}", source.what);
+        let route_text = format!("{route_name} from {} by {executor}", source.what);
         let identity_refusal = lending::refusal(self.clusters, executor, &source.endpoints, Access::Read)
             .or_else(|| self.write_refusal(executor));
         let is_cut_off = self.private.source && source.cluster.as_deref().is_some_and(|owner| owner != executor);
-        // The arms check in turn: reaching the source, reaching the target, grants, identities and the cluster's state.
-        let why = match self.clusters.get(executor) {
-            _ if is_cut_off || !source.reached_by(executor) => format!("it does not reach {}", place(source)),
-            _ if (self.is_local || self.private.target) && executor != self.cluster => {
-                format!("it does not reach {}", self.target.spec.uri)
-            }
-            _ if !self.scope.may_use(executor, self.is_local || source.is_only_in(executor)) => {
-                self.refuse_without_grant(&plan, executor);
-                return None;
-            }
-            _ if let Some(why) = identity_refusal => why,
-            None => format!("there is no cluster {executor}"),
-            Some(cluster) if cluster.metadata.deletion_timestamp.is_some() => "the cluster is being removed".to_owned(),
-            Some(cluster) if is_available(cluster) => return Some(self.chosen(name, executor, source, &plan)),
-            Some(cluster) => {
-                self.refused.may_change = true;
-                format!("the cluster is {}", cluster.state().as_str())
+        let why = if is_cut_off || !source.reached_by(executor) {
+            format!("it does not reach {}", place(source))
+        } else if (self.is_local || self.private.target) && executor != self.cluster {
+            format!("it does not reach {}", self.target.spec.uri)
+        } else if !self.scope.may_use(executor, self.is_local || source.is_only_in(executor)) {
+            self.refuse_without_grant(&route_text, executor);
+            return None;
+        } else if let Some(why) = identity_refusal {
+            why
+        } else {
+            match self.clusters.get(executor) {
+                None => format!("there is no cluster {executor}"),
+                Some(cluster) if cluster.metadata.deletion_timestamp.is_some() => {
+                    "the cluster is being removed".to_owned()
+                }
+                Some(cluster) if is_available(cluster) => {
+                    return Some(self.chosen(route_name, executor, source, &route_text));
+                }
+                Some(cluster) => {
+                    self.refused.may_change = true;
+                    format!("the cluster is {}", cluster.state().as_str())
+                }
             }
         };
-        self.refuse(format!("{plan}: {why}"));
+        self.refuse(format!("{route_text}: {why}"));
         None
     }
 
@@ -540,19 +552,19 @@ impl<'a> Search<'a> {
     /// folder is shared.
     fn indirectly(&mut self, sources: &[Source]) -> Option<Route> {
         // A relay is not tried if the source's folder is known to be on the target's machine.
-        let machine = |cluster: &str| Some(self.clusters.get(cluster)?.status.as_ref()?.machine.as_str());
+        let machine_of = |cluster: &str| Some(self.clusters.get(cluster)?.status.as_ref()?.machine.as_str());
         let is_on_same_machine = |source: &Source| {
-            let theirs = source.cluster.as_deref().and_then(machine).filter(|text| !text.is_empty());
-            self.is_local && source.maybe_shared && theirs.is_some() && theirs == machine(self.cluster)
+            let machine = source.cluster.as_deref().and_then(machine_of).filter(|text| !text.is_empty());
+            self.is_local && source.maybe_shared && machine.is_some() && machine == machine_of(self.cluster)
         };
         if !sources.iter().any(is_on_same_machine)
             && let Some(route) = sources.iter().find_map(|source| self.relayed(source))
         {
             return Some(route);
         }
-        let shared = sources.iter().find(|source| self.is_local && source.maybe_shared)?;
-        let plan = format!("pull from {} by {}, which may see the same files", shared.what, self.cluster);
-        Some(self.chosen("pull", self.cluster, shared, &plan))
+        let shared_source = sources.iter().find(|source| self.is_local && source.maybe_shared)?;
+        let route_text = format!("pull from {} by {}, which may see the same files", shared_source.what, self.cluster);
+        Some(self.chosen("pull", self.cluster, shared_source, &route_text))
     }
 
     /// The route on which the target's agent reads a source through the agent of the source's cluster, if both can be
@@ -650,11 +662,11 @@ pub fn via_nearest_agent(
     clusters: &BTreeMap<String, Cluster>,
     scope: Scope<'_>,
 ) -> Result<Route, NoRoute> {
-    let owners = sources.iter().filter_map(|source| source.cluster.clone());
+    let source_clusters = sources.iter().filter_map(|source| source.cluster.clone());
     // Waiting is pointless if the ends need a cloud identity that no existing cluster lends.
     let needs_identity = |source: &Source| source.endpoints.iter().any(|endpoint| endpoint.identity.is_some());
     let needs_grant = sources.iter().any(needs_identity) || target("").spec.options.contains_key(lending::OPTION);
-    let mut refused = NoRoute {
+    let mut refusal = NoRoute {
         reasons: vec!["there is no cluster".to_owned()],
         may_change: clusters.is_empty() || !needs_grant,
         missing_grant: None,
@@ -664,13 +676,13 @@ pub fn via_nearest_agent(
         return Err(NoRoute::not_granted(scope.refusal(None)));
     }
     // Try the sources' own clusters first, and then all others. The last refusal is the one that is reported.
-    for cluster in owners.chain(clusters.keys().cloned()).filter(is_granted) {
+    for cluster in source_clusters.chain(clusters.keys().cloned()).filter(is_granted) {
         match direct(sources, &target(&cluster), clusters, scope) {
             Ok(route) => return Ok(route),
-            Err(no_route) => refused = NoRoute { may_change: refused.may_change || no_route.may_change, ..no_route },
+            Err(no_route) => refusal = NoRoute { may_change: refusal.may_change || no_route.may_change, ..no_route },
         }
     }
-    Err(refused)
+    Err(refusal)
 }
 
 /// Whether a cluster can be given work.

@@ -34,23 +34,24 @@ pub(crate) fn reconcile(dataset: &Dataset, status: &mut DatasetStatus) {
     }
 }
 
-/// Records where the agent of `cluster` has just found the dataset's folders. `found` is empty if the agent is too old
-/// to report that.
-pub(crate) fn record(dataset: &Dataset, status: &mut DatasetStatus, cluster: &str, found: &[SourceFolder]) {
+/// Records where the agent of `cluster` has just found the dataset's folders. `found_folders` is empty if the agent is
+/// too old to report that.
+pub(crate) fn record(dataset: &Dataset, status: &mut DatasetStatus, cluster: &str, found_folders: &[SourceFolder]) {
     if dataset.cutover().is_some() {
         return;
     }
-    let folder = |uri: String| {
-        let found = found.iter().find(|folder| folder.uri == uri).cloned().unwrap_or_default();
+    let record_for = |uri: String| {
+        let found_folder = found_folders.iter().find(|folder| folder.uri == uri).cloned().unwrap_or_default();
         // Only a scan checks whether the folder lies inside a copy. So keep the earlier answer until the folder moves.
-        let before = status.source_folders.iter().find(|folder| folder.uri == uri && folder.place == found.place);
-        let in_copy = match before {
-            Some(before) if found.in_copy.is_empty() => &before.in_copy,
-            _ => &found.in_copy,
+        let earlier_record =
+            status.source_folders.iter().find(|folder| folder.uri == uri && folder.place == found_folder.place);
+        let in_copy = match earlier_record {
+            Some(earlier_record) if found_folder.in_copy.is_empty() => &earlier_record.in_copy,
+            _ => &found_folder.in_copy,
         };
-        SourceFolder { uri, cluster: cluster.to_owned(), in_copy: in_copy.clone(), ..found }
+        SourceFolder { uri, cluster: cluster.to_owned(), in_copy: in_copy.clone(), ..found_folder }
     };
-    status.source_folders = in_spec(dataset).into_iter().map(folder).collect();
+    status.source_folders = in_spec(dataset).into_iter().map(record_for).collect();
 }
 
 /// The URIs of the dataset's copies in folders on the machine of `cluster`. A symbolic link in one of the dataset's
@@ -96,31 +97,39 @@ pub(crate) fn clusters(
     clusters: &BTreeMap<String, Cluster>,
     storage_clusters: &BTreeSet<String>,
 ) -> Option<Vec<String>> {
-    let known = known(dataset);
-    let named = Vec::from_iter(annotations::source_clusters(&dataset.metadata));
-    let owner = known.first().map(|folder| folder.cluster.as_str());
+    let recorded_folders = known(dataset);
+    let named_clusters = Vec::from_iter(annotations::source_clusters(&dataset.metadata));
+    let last_scanner = recorded_folders.first().map(|folder| folder.cluster.as_str());
     // If the user has named clusters, only those may scan. The one that has scanned before comes first.
-    if !named.is_empty() && dataset.cutover().is_none() && !in_spec(dataset).is_empty() {
-        return Some(owner.filter(|owner| named.contains(owner)).into_iter().chain(named).map(str::to_owned).collect());
+    if !named_clusters.is_empty() && dataset.cutover().is_none() && !in_spec(dataset).is_empty() {
+        return Some(
+            last_scanner
+                .filter(|last_scanner| named_clusters.contains(last_scanner))
+                .into_iter()
+                .chain(named_clusters)
+                .map(str::to_owned)
+                .collect(),
+        );
     }
     // Otherwise the cluster that has scanned before is followed by those that can see the same folders.
-    let owner = owner?;
-    let is_network = known.iter().all(|folder| folder.is_network);
-    let others = clusters.keys().filter(|name| is_network || share_machine(owner, name, clusters));
-    let others = others.filter(|name| storage_clusters.is_empty() || storage_clusters.contains(*name));
-    Some(std::iter::once(owner.to_owned()).chain(others.cloned()).collect())
+    let last_scanner = last_scanner?;
+    let is_network = recorded_folders.iter().all(|folder| folder.is_network);
+    let other_clusters = clusters.keys().filter(|name| is_network || share_machine(last_scanner, name, clusters));
+    let other_clusters = other_clusters.filter(|name| storage_clusters.is_empty() || storage_clusters.contains(*name));
+    Some(std::iter::once(last_scanner.to_owned()).chain(other_clusters.cloned()).collect())
 }
 
 /// What the agent of `cluster` must check before it lists the dataset's sources.
 pub(crate) fn check(dataset: &Dataset, cluster: &str, clusters: &BTreeMap<String, Cluster>) -> FolderCheck {
-    let known = known(dataset);
-    let is_elsewhere = known.first().is_some_and(|folder| !share_machine(&folder.cluster, cluster, clusters));
+    let recorded_folders = known(dataset);
+    let is_elsewhere =
+        recorded_folders.first().is_some_and(|folder| !share_machine(&folder.cluster, cluster, clusters));
     // The user has named this cluster as one that sees the folders, so it need not prove that.
     if is_elsewhere && annotations::source_clusters(&dataset.metadata).any(|name| name == cluster) {
         return FolderCheck::default();
     }
-    let known = known.into_iter().filter(|folder| folder.place.is_some()).cloned().collect();
-    FolderCheck { known, is_elsewhere, ..FolderCheck::default() }
+    let located_folders = recorded_folders.into_iter().filter(|folder| folder.place.is_some()).cloned().collect();
+    FolderCheck { known: located_folders, is_elsewhere, ..FolderCheck::default() }
 }
 
 /// Whether the folders must first be scanned again on their own machine, because the agent of `cluster` could not
@@ -142,10 +151,10 @@ pub struct Found<'a> {
 }
 
 /// Why the folder that an agent has found is not the folder that was recorded. `None` if it is accepted.
-pub fn mismatch(check: &FolderCheck, known: &SourceFolder, found: Found<'_>) -> Option<String> {
-    let SourceFolder { uri, cluster, mount_point, file_system, .. } = known;
-    let current = found.folder;
-    if current.place.is_none() || current.place == known.place {
+pub fn mismatch(check: &FolderCheck, recorded_folder: &SourceFolder, finding: Found<'_>) -> Option<String> {
+    let SourceFolder { uri, cluster, mount_point, file_system, .. } = recorded_folder;
+    let current_folder = finding.folder;
+    if current_folder.place.is_none() || current_folder.place == recorded_folder.place {
         return None;
     }
     if check.is_elsewhere {
@@ -155,16 +164,16 @@ pub fn mismatch(check: &FolderCheck, known: &SourceFolder, found: Found<'_>) -> 
         ));
     }
     // The path has fallen back to a parent file system, which means that its own was unmounted.
-    let is_uncovered =
-        crate::place::is_within(found.real_path, mount_point) && current.mount_point.len() < mount_point.len();
-    let server = |folder: &SourceFolder| match &folder.place {
+    let was_unmounted =
+        crate::place::is_within(finding.real_path, mount_point) && current_folder.mount_point.len() < mount_point.len();
+    let server_of = |folder: &SourceFolder| match &folder.place {
         Some(place) if folder.is_network => Some(place.server.clone()),
         _ => None,
     };
     // Another file system or server is mounted at the same mount point.
-    let is_replaced = current.mount_point == *mount_point
-        && (current.file_system != *file_system || server(current) != server(known));
-    ((is_uncovered || is_replaced) && !(check.accepts_move && found.has_entries)).then(|| {
+    let is_replaced = current_folder.mount_point == *mount_point
+        && (current_folder.file_system != *file_system || server_of(current_folder) != server_of(recorded_folder));
+    ((was_unmounted || is_replaced) && !(check.accepts_move && finding.has_entries)).then(|| {
         format!(
             "{uri} was on the {file_system} file system at {mount_point}, which is not mounted there now; mount it, or if the \
              files have moved, run `fluvial dataset rescan`"

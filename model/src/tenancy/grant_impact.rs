@@ -65,13 +65,13 @@ impl ImpactAnalysis {
         let name = text(&metadata["name"]);
         // A finished object still counts if it is a schedule, which shows the phase of its last run, or a backup, whose
         // snapshot stays in use.
+        let can_end = !["Dataset", "DatasetMount"].contains(&kind);
         let has_ended = match text(&status["phase"]) {
-            _ if ["Dataset", "DatasetMount"].contains(&kind) => false,
             "Complete" => kind != "DataBackup" && status["runs"].is_null(),
             "Failed" => status["runs"].is_null(),
             phase => phase == "Cancelled",
         };
-        if has_ended {
+        if can_end && has_ended {
             return;
         }
 
@@ -79,33 +79,33 @@ impl ImpactAnalysis {
         let is_by_user = !grants::is_exempt_value(object);
         // Placements and rules obey the grants even if an administrator made them. If the namespace has no grant at
         // all, they use only the places that they name.
-        let choice = match kind {
+        let place_choice = match kind {
             "Placement" => Some(&object["spec"]["clusters"]),
             "CopyRule" => Some(&object["spec"]["storages"]),
             _ => None,
         };
-        let mut needs = if is_by_user || choice.is_some() { grants::needs(kind, object) } else { Vec::new() };
+        let mut needs = if is_by_user || place_choice.is_some() { grants::needs(kind, object) } else { Vec::new() };
         needs.retain(|need| !matches!(need, Need::Folder { path, .. } if is_within(path, JOB_MOUNTS)));
-        if is_by_user || choice.is_some_and(|choice| choice["names"][0].is_null()) {
+        if is_by_user || place_choice.is_some_and(|place_choice| place_choice["names"][0].is_null()) {
             self.bound.insert(namespace.to_owned());
         }
 
         // Add the Storages that hold the object's copies.
         for dataset_copy in status["homes"].as_array().into_iter().flatten() {
             let Some(storage) = self.storage(text(&dataset_copy["storage"])) else { continue };
-            let base = Uri::parse(&storage.spec.uri).map(|uri| uri.to_string()).unwrap_or_default();
-            needs.push(match text(&dataset_copy["uri"]).strip_prefix(&base) {
+            let storage_uri = Uri::parse(&storage.spec.uri).map(|uri| uri.to_string()).unwrap_or_default();
+            needs.push(match text(&dataset_copy["uri"]).strip_prefix(&storage_uri) {
                 Some(path) if is_by_user => Need::copy((namespace, name), &storage.metadata.name, path),
                 _ => Need::Storage(storage.metadata.name.clone()),
             });
         }
 
         // Add the clusters of those Storages, and the clusters that the planner has chosen for the object.
-        let chosen = [&status["sourceCluster"], &status["executor"], &status["plan"]["through"]].map(text);
-        let clusters = needs.iter().filter_map(|need| self.cluster_of(need)).chain(chosen);
+        let chosen_clusters = [&status["sourceCluster"], &status["executor"], &status["plan"]["through"]].map(text);
+        let clusters = needs.iter().filter_map(|need| self.cluster_of(need)).chain(chosen_clusters);
         let clusters = clusters.filter(|name| self.before.clusters.contains_key(*name));
-        let clusters: Vec<Need> = clusters.map(|name| Need::Cluster(name.to_owned())).collect();
-        for need in needs.into_iter().chain(clusters) {
+        let cluster_needs: Vec<Need> = clusters.map(|name| Need::Cluster(name.to_owned())).collect();
+        for need in needs.into_iter().chain(cluster_needs) {
             self.add(namespace, kind, name, need);
         }
     }

@@ -91,29 +91,29 @@ pub(crate) fn preconditions_mut(work: &mut Work) -> Option<&mut Preconditions> {
 /// included.
 pub(crate) fn endpoints_mut(work: &mut Work) -> Vec<&mut Endpoint> {
     match work {
-        Work::Scan(w) => w.sources.iter_mut().collect(),
-        Work::Contents(w) => w.sources.iter_mut().collect(),
-        Work::Watch(w) => w.sources.iter_mut().chain(&mut w.mirrors).collect(),
-        Work::Serve(w) => w.sources.iter_mut().collect(),
-        Work::Cache(w) => {
-            let mut all: Vec<_> = w.sources.iter_mut().chain(&mut w.write_targets).collect();
-            all.extend(w.fallbacks.iter_mut().flat_map(|fallback| &mut fallback.sources));
-            for version in &mut w.versions {
-                all.extend(&mut version.sources);
-                all.extend(version.fallbacks.iter_mut().flat_map(|fallback| &mut fallback.sources));
+        Work::Scan(work) => work.sources.iter_mut().collect(),
+        Work::Contents(work) => work.sources.iter_mut().collect(),
+        Work::Watch(work) => work.sources.iter_mut().chain(&mut work.mirrors).collect(),
+        Work::Serve(work) => work.sources.iter_mut().collect(),
+        Work::Cache(work) => {
+            let mut endpoints: Vec<_> = work.sources.iter_mut().chain(&mut work.write_targets).collect();
+            endpoints.extend(work.fallbacks.iter_mut().flat_map(|fallback| &mut fallback.sources));
+            for version in &mut work.versions {
+                endpoints.extend(&mut version.sources);
+                endpoints.extend(version.fallbacks.iter_mut().flat_map(|fallback| &mut fallback.sources));
             }
-            all
+            endpoints
         }
-        Work::Mount(w) => w.write_targets.iter_mut().collect(),
-        Work::Migrate(w) | Work::Restore(RestoreWork { copy: w, .. }) => {
-            w.sources.iter_mut().chain([&mut w.target]).collect()
+        Work::Mount(work) => work.write_targets.iter_mut().collect(),
+        Work::Migrate(work) | Work::Restore(RestoreWork { copy: work, .. }) => {
+            work.sources.iter_mut().chain([&mut work.target]).collect()
         }
-        Work::Backup(w) => w.sources.iter_mut().chain([&mut w.repository]).collect(),
-        Work::Keep(w) => w.imports.iter_mut().chain([&mut w.area]).collect(),
-        Work::Remove(w) => vec![&mut w.target],
-        Work::Claim(w) => vec![&mut w.target],
-        Work::Repository(w) => vec![&mut w.endpoint],
-        Work::Paused(w) => endpoints_mut(&mut w.paused),
+        Work::Backup(work) => work.sources.iter_mut().chain([&mut work.repository]).collect(),
+        Work::Keep(work) => work.imports.iter_mut().chain([&mut work.area]).collect(),
+        Work::Remove(work) => vec![&mut work.target],
+        Work::Claim(work) => vec![&mut work.target],
+        Work::Repository(work) => vec![&mut work.endpoint],
+        Work::Paused(work) => endpoints_mut(&mut work.paused),
         // External programs are never lent the identity.
         Work::Engine(_) | Work::Process(_) | Work::Load(_) | Work::Leave(_) => Vec::new(),
     }

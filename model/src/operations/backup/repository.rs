@@ -57,10 +57,46 @@ pub fn step(inputs: &Inputs<'_>) -> Plan {
     set_retention_condition(inputs, &mut status);
     status.outside = ungranted_namespaces(inputs, &status);
 
-    // Choose the next task and its cluster. Unless the spec names one, keep the assigned cluster or take the first
-    // available.
+    // Choose the next task and its cluster.
     let Some((request, task)) = next_task(inputs, &status) else { return Plan { status, assignment: None } };
-    let chosen = match repository.spec.cluster.as_str() {
+    let chosen_cluster = choose_cluster(inputs);
+    let Some(endpoint) = endpoint(repository) else { return Plan { status, assignment: None } };
+    let Some(cluster) = chosen_cluster else {
+        let message = match repository.spec.cluster.as_str() {
+            "" if !inputs.registry.grants.is_open() => {
+                "waiting for a Ready cluster that its namespaces are granted".to_owned()
+            }
+            "" => "waiting for a Ready cluster".to_owned(),
+            named_cluster => format!("there is no cluster {named_cluster}"),
+        };
+        set_ready(inputs, &mut status, ConditionStatus::Unknown, Reason::NoCluster.as_str(), &message);
+        return Plan { status, assignment: None };
+    };
+
+    // Before a repository is first created, check that its location overlaps no source or copy.
+    let mut preconditions = None;
+    if task == (RepositoryTask::List { create: true }) && status.observed_generation == 0 {
+        let advice = "choose another location, or set spec.create to false to open a repository that is there";
+        let target = Target { endpoint: &endpoint, cluster: &cluster, dataset: ("", ""), advice };
+        let sources_and_copies = inputs.registry.occupants.iter().filter(|occupant| occupant.role != Role::Repository);
+        match overlaps::preconditions(target, sources_and_copies, inputs.clusters) {
+            Ok(agent_checks) => preconditions = Some(Box::new(agent_checks)),
+            Err(why) => {
+                set_ready(inputs, &mut status, ConditionStatus::False, Reason::Overlap.as_str(), &why);
+                return Plan { status, assignment: None };
+            }
+        }
+    }
+    let metadata = &repository.metadata;
+    let repository = DatasetKey { namespace: String::new(), name: metadata.name.clone(), uid: metadata.uid.clone() };
+    Plan { status, assignment: Some((cluster, RepositoryWork { repository, endpoint, request, task, preconditions })) }
+}
+
+/// The cluster that runs the repository's next task. Unless the spec names one, keeps the assigned cluster or takes the
+/// first available.
+fn choose_cluster(inputs: &Inputs<'_>) -> Option<String> {
+    let repository = inputs.repository;
+    match repository.spec.cluster.as_str() {
         "" => {
             let mut candidates = maintenance_clusters(
                 &inputs.registry.grants,
@@ -73,38 +109,8 @@ pub fn step(inputs: &Inputs<'_>) -> Plan {
                 .and_then(|(assigned_cluster, _)| candidates.take(assigned_cluster))
                 .or_else(|| candidates.pop_first())
         }
-        named => inputs.clusters.contains_key(named).then(|| named.to_owned()),
-    };
-    let Some(endpoint) = endpoint(repository) else { return Plan { status, assignment: None } };
-    let Some(cluster) = chosen else {
-        let message = match repository.spec.cluster.as_str() {
-            "" if !inputs.registry.grants.is_open() => {
-                "waiting for a Ready cluster that its namespaces are granted".to_owned()
-            }
-            "" => "waiting for a Ready cluster".to_owned(),
-            named => format!("there is no cluster {named}"),
-        };
-        set_ready(inputs, &mut status, ConditionStatus::Unknown, Reason::NoCluster.as_str(), &message);
-        return Plan { status, assignment: None };
-    };
-
-    // Before a repository is first created, check that its location overlaps no source or copy.
-    let mut preconditions = None;
-    if task == (RepositoryTask::List { create: true }) && status.observed_generation == 0 {
-        let advice = "choose another location, or set spec.create to false to open a repository that is there";
-        let target = Target { endpoint: &endpoint, cluster: &cluster, dataset: ("", ""), advice };
-        let others = inputs.registry.occupants.iter().filter(|occupant| occupant.role != Role::Repository);
-        match overlaps::preconditions(target, others, inputs.clusters) {
-            Ok(found) => preconditions = Some(Box::new(found)),
-            Err(why) => {
-                set_ready(inputs, &mut status, ConditionStatus::False, Reason::Overlap.as_str(), &why);
-                return Plan { status, assignment: None };
-            }
-        }
+        named_cluster => inputs.clusters.contains_key(named_cluster).then(|| named_cluster.to_owned()),
     }
-    let metadata = &repository.metadata;
-    let repository = DatasetKey { namespace: String::new(), name: metadata.name.clone(), uid: metadata.uid.clone() };
-    Plan { status, assignment: Some((cluster, RepositoryWork { repository, endpoint, request, task, preconditions })) }
 }
 
 /// The namespaces that have snapshots in the repository without being granted it, each with the refusal message.
@@ -199,9 +205,9 @@ fn apply_report(
             return;
         }
     }
-    if let Some(found) = &report.found {
-        status.snapshots.clone_from(&found.newest);
-        status.snapshot_count = found.count;
+    if let Some(snapshot_listing) = &report.found {
+        status.snapshots.clone_from(&snapshot_listing.newest);
+        status.snapshot_count = snapshot_listing.count;
         status.observed_generation = inputs.repository.metadata.generation;
     } else if report.problem.is_none() {
         return;

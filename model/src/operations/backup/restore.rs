@@ -216,14 +216,14 @@ fn restore_work(
 /// copy, its ownership claim. Fails if an overlap is already certain.
 fn preconditions(inputs: &Inputs<'_>, storage: &Storage, endpoint: &Endpoint) -> Result<Preconditions, String> {
     let spec = &inputs.operation.spec;
-    let meta = &inputs.operation.metadata;
-    let dataset = (&*meta.namespace, &*spec.dataset);
-    let origin = spec.origin(&meta.namespace);
+    let metadata = &inputs.operation.metadata;
+    let dataset = (&*metadata.namespace, &*spec.dataset);
+    let origin_dataset = spec.origin(&metadata.namespace);
     // A restore into a directory may overlap the dataset's own source, so that lost files can be put back there.
     let is_own_source = |occupant: &overlaps::Occupant| {
         occupant.role == Role::Source
-            && occupant.namespace == meta.namespace
-            && [dataset, origin].iter().any(|(ns, name)| occupant.is_of(ns, name))
+            && occupant.namespace == metadata.namespace
+            && [dataset, origin_dataset].iter().any(|(namespace, name)| occupant.is_of(namespace, name))
     };
     let occupants =
         inputs.registry.occupants.iter().filter(|occupant| spec.directory.is_none() || !is_own_source(occupant));
@@ -234,7 +234,7 @@ fn preconditions(inputs: &Inputs<'_>, storage: &Storage, endpoint: &Endpoint) ->
         let owner = Dataset::new(dataset.0, dataset.1, DatasetSpec::default());
         let copy = new_copy_record(inputs, storage, endpoint);
         let claim = claims::wanted(&owner, &DatasetStatus::default(), &copy, inputs.registry);
-        preconditions.claim = claims::token(&copy, storage, claim, Some(&meta.uid));
+        preconditions.claim = claims::token(&copy, storage, claim, Some(&metadata.uid));
     }
     Ok(preconditions)
 }
@@ -253,10 +253,10 @@ fn target(inputs: &Inputs<'_>) -> Result<(Storage, Endpoint), (Reason, String)> 
     let spec = &inputs.operation.spec;
     if let Some(directory) = &spec.directory {
         let uri = format!("file://{}", directory.path);
-        let parsed = Uri::parse(&uri).map_err(|error| (Reason::Invalid, error.to_string()))?;
-        let storage = StorageSpec { uri, cluster: directory.cluster.clone(), ..StorageSpec::default() };
-        let storage = Storage::new("", "", storage);
-        let endpoint = route::storage_endpoint(&storage, parsed);
+        let directory_uri = Uri::parse(&uri).map_err(|error| (Reason::Invalid, error.to_string()))?;
+        let storage_spec = StorageSpec { uri, cluster: directory.cluster.clone(), ..StorageSpec::default() };
+        let storage = Storage::new("", "", storage_spec);
+        let endpoint = route::storage_endpoint(&storage, directory_uri);
         return Ok((storage, endpoint));
     }
     let storage = inputs.storages.get(&spec.storage);
@@ -264,16 +264,23 @@ fn target(inputs: &Inputs<'_>) -> Result<(Storage, Endpoint), (Reason, String)> 
     let metadata = &inputs.operation.metadata;
     // Each restore gets its own directory, as migrations do.
     let unique_name: String = metadata.uid.chars().filter(char::is_ascii_alphanumeric).take(8).collect();
-    let base = Uri::parse(&storage.spec.uri);
-    let of_dataset = base.and_then(|uri| uri.join(&metadata.namespace)).and_then(|uri| uri.join(&spec.dataset));
-    let copy = of_dataset.and_then(|uri| uri.join(&unique_name));
-    let copy = copy.map_err(|error| (Reason::Invalid, format!("the URI of Storage {}: {error}", spec.storage)))?;
-    Ok((storage.clone(), route::storage_endpoint(storage, copy)))
+    let storage_uri = Uri::parse(&storage.spec.uri);
+    let dataset_uri = storage_uri.and_then(|uri| uri.join(&metadata.namespace)).and_then(|uri| uri.join(&spec.dataset));
+    let copy_uri = dataset_uri.and_then(|uri| uri.join(&unique_name));
+    let copy_uri =
+        copy_uri.map_err(|error| (Reason::Invalid, format!("the URI of Storage {}: {error}", spec.storage)))?;
+    Ok((storage.clone(), route::storage_endpoint(storage, copy_uri)))
 }
 
-/// Advances an assigned restore according to its agent's report. `stop` means that the user has cancelled or deleted
-/// it, so the agent must remove its output before the restore ends.
-fn running(inputs: &Inputs<'_>, mut status: DataRestoreStatus, cluster: &str, work: &RestoreWork, stop: bool) -> Plan {
+/// Advances an assigned restore according to its agent's report. `user_stopped` means that the user has cancelled or
+/// deleted it, so the agent must remove its output before the restore ends.
+fn running(
+    inputs: &Inputs<'_>,
+    mut status: DataRestoreStatus,
+    cluster: &str,
+    work: &RestoreWork,
+    user_stopped: bool,
+) -> Plan {
     // The Storage or the repository may have been edited since the work was assigned, for example to change a Secret.
     let mut work = work.clone();
     work.copy.target = route::refreshed_target(&work.copy.target, inputs.storages.get(&inputs.operation.spec.storage));
@@ -289,7 +296,7 @@ fn running(inputs: &Inputs<'_>, mut status: DataRestoreStatus, cluster: &str, wo
     };
     let Some(executor) = inputs.clusters.get(cluster) else {
         let message = format!("cluster {cluster}, whose agent was running the operation, was removed");
-        let phase = if stop { OperationPhase::Cancelled } else { OperationPhase::Failed };
+        let phase = if user_stopped { OperationPhase::Cancelled } else { OperationPhase::Failed };
         return finish(inputs, status, phase, Reason::ClusterRemoved, &message);
     };
     hold_up::record(
@@ -300,19 +307,18 @@ fn running(inputs: &Inputs<'_>, mut status: DataRestoreStatus, cluster: &str, wo
     );
     let Some(report) = inputs.report.filter(|report| !report.copy.is_elsewhere(&work.copy.target)) else {
         status.operation.message = format!("waiting for the agent of {cluster}");
-        return keep_assigned(status, stop);
+        return keep_assigned(status, user_stopped);
     };
-    let copy = &report.copy;
-    let problem = copy.problem.as_ref();
-    // `stop` means that the user has cancelled or deleted the restore. `cancelling` means that the agent has been asked
-    // to remove its output, which also happens when the hub rejects the result.
-    let cancelling = work.copy.cancel;
-    if let Some((phase, message)) = not_cleaned_up(&work.copy, problem, stop) {
+    let copy_report = &report.copy;
+    let problem = copy_report.problem.as_ref();
+    // The agent is also asked to remove its output when the hub rejects the result, without the user stopping it.
+    let is_discarding = work.copy.cancel;
+    if let Some((phase, message)) = not_cleaned_up(&work.copy, problem, user_stopped) {
         return finish(inputs, status, phase, Reason::NotCleanedUp, &message);
     }
-    match copy.phase {
-        MigratePhase::Done if !stop && !cancelling => match complete(inputs, status.clone(), work, report) {
-            Ok(next) => next,
+    match copy_report.phase {
+        MigratePhase::Done if !user_stopped && !is_discarding => match complete(inputs, status.clone(), work, report) {
+            Ok(plan) => plan,
             Err((reason, message)) => {
                 // The restored copy cannot be used. The agent removes it before the operation fails.
                 status.operation.reason = reason;
@@ -320,7 +326,7 @@ fn running(inputs: &Inputs<'_>, mut status: DataRestoreStatus, cluster: &str, wo
                 keep_assigned(status, true)
             }
         },
-        MigratePhase::Discarded if stop => finish(
+        MigratePhase::Discarded if user_stopped => finish(
             inputs,
             status,
             OperationPhase::Cancelled,
@@ -333,16 +339,17 @@ fn running(inputs: &Inputs<'_>, mut status: DataRestoreStatus, cluster: &str, wo
             let message = status.operation.message.clone();
             finish(inputs, status, OperationPhase::Failed, reason, &message)
         }
-        MigratePhase::Failed if !stop && !cancelling => {
-            let (reason, message) = problem
-                .map_or((Reason::Internal, "the agent gave no reason"), |p| (p.reason.clone(), p.message.as_str()));
+        MigratePhase::Failed if !user_stopped && !is_discarding => {
+            let (reason, message) = problem.map_or((Reason::Internal, "the agent gave no reason"), |problem| {
+                (problem.reason.clone(), problem.message.as_str())
+            });
             finish(inputs, status, OperationPhase::Failed, reason, message)
         }
         // Progress is not recorded, because it would overwrite the reason for the failure.
-        _ if cancelling && !stop => keep_assigned(status, true),
+        _ if is_discarding && !user_stopped => keep_assigned(status, true),
         phase => {
-            status.operation.record_progress(phase_reason(phase, stop), &copy.progress, problem);
-            keep_assigned(status, stop)
+            status.operation.record_progress(phase_reason(phase, user_stopped), &copy_report.progress, problem);
+            keep_assigned(status, user_stopped)
         }
     }
 }
@@ -355,24 +362,24 @@ fn complete(
     report: &RestoreReport,
 ) -> Result<Plan, (Reason, String)> {
     let spec = &inputs.operation.spec;
-    let version =
+    let manifest =
         report.copy.version.clone().ok_or_else(|| (Reason::Internal, "the agent reported no version".to_owned()))?;
     status.snapshot.clone_from(&report.snapshot);
-    status.root = Some(version.root.clone());
+    status.root = Some(manifest.root.clone());
     status.operation.record_progress(Reason::CuttingOver, &report.copy.progress, None);
 
     // Word the result. A snapshot that lacks files is restored, but the operation fails as Incomplete.
-    let id: String = report.snapshot.as_ref().map_or("", |snapshot| &snapshot.id).chars().take(8).collect();
-    let files = report.copy.result.as_ref().map(|result| result.files.clone()).unwrap_or_default();
-    let is_incomplete = files.failed > 0;
-    let missing_files = files.line();
-    let mut message = format!("snapshot {id} is restored and verified");
+    let short_id: String = report.snapshot.as_ref().map_or("", |snapshot| &snapshot.id).chars().take(8).collect();
+    let file_summary = report.copy.result.as_ref().map(|result| result.files.clone()).unwrap_or_default();
+    let is_incomplete = file_summary.failed > 0;
+    let missing_files = file_summary.line();
+    let mut message = format!("snapshot {short_id} is restored and verified");
     if is_incomplete {
         message += &format!("; it lacks files: in its backup, {missing_files}");
     } else {
-        message += &files.remark();
+        message += &file_summary.remark();
     }
-    status.operation.report = files.non_empty();
+    status.operation.report = file_summary.non_empty();
     let (phase, reason) = if is_incomplete {
         (OperationPhase::Failed, Reason::Incomplete)
     } else {
@@ -388,13 +395,13 @@ fn complete(
 
     // Build the record of the restored copy, in a Storage that must still be the same one.
     let mut copy = new_copy_record(inputs, storage, &work.copy.target);
-    copy_state::completed(&mut copy, &version, inputs.now);
+    copy_state::completed(&mut copy, &manifest, inputs.now);
     if !copy.is_in(storage) {
         let message = format!("Storage {} was replaced meanwhile by one at another location", spec.storage);
         return Err((Reason::StorageNotFound, message));
     }
     let listed_as = report.copy.result.as_ref().and_then(|result| result.listed_as.as_deref());
-    let version = Found { manifest: &version, listed_as, cause: Cause::Restore, time: inputs.now };
+    let restored_version = Found { manifest: &manifest, listed_as, cause: Cause::Restore, time: inputs.now };
     // The assignment has the dataset's uid from when the restore began, or an empty uid if there was no dataset.
     let mut dataset = match inputs.dataset {
         Some(dataset) if dataset.metadata.uid == work.copy.dataset.uid => {
@@ -402,17 +409,17 @@ fn complete(
             let mut dataset_status = dataset.status.take().unwrap_or_default();
             if is_incomplete && dataset_status.homes.iter().any(|other| other.uri != copy.uri) {
                 let message = format!(
-                    "snapshot {id} would replace copies of dataset {} that may have the files it lacks: name a complete \
-                     snapshot, a new dataset or a directory; in its backup, {missing_files}",
+                    "snapshot {short_id} would replace copies of dataset {} that may have the files it lacks: name a \
+                     complete snapshot, a new dataset or a directory; in its backup, {missing_files}",
                     spec.dataset
                 );
                 return Err((Reason::PartOfVersion, message));
             }
             dataset_status.homes.retain(|other| other.uri != copy.uri);
-            let others = dataset_status.homes.clone();
-            let mut dataset_status = with_restored_copy(dataset_status, &version, copy.clone());
+            let other_copies = dataset_status.homes.clone();
+            let mut dataset_status = with_restored_copy(dataset_status, &restored_version, copy.clone());
             // A Storage holds one version, so an older copy there is removed.
-            for other in others.iter().filter(|other| other.storage == copy.storage && !other.mirror) {
+            for other in other_copies.iter().filter(|other| other.storage == copy.storage && !other.mirror) {
                 if !dataset.has_source_in(other) {
                     kept::retire(&mut dataset_status, other, &copy);
                 }
@@ -428,7 +435,7 @@ fn complete(
             return Err((Reason::DatasetNotFound, "the dataset was deleted meanwhile".to_owned()));
         }
         None => {
-            let recreated = recreated_dataset(inputs, report.catalog.as_deref(), &version, copy);
+            let recreated = recreated_dataset(inputs, report.catalog.as_deref(), &restored_version, copy);
             if !recreated.spec.mounts.is_empty() {
                 let name = &spec.dataset;
                 message +=
@@ -437,12 +444,12 @@ fn complete(
             recreated
         }
     };
-    let restored = dataset.status.get_or_insert_default();
-    restored.top_mode = report.top_mode;
-    derive_phase_and_sizes(restored, dataset.metadata.generation);
-    let mut next = finish(inputs, status, phase, reason, &message);
-    next.dataset = Some(dataset);
-    Ok(next)
+    let restored_status = dataset.status.get_or_insert_default();
+    restored_status.top_mode = report.top_mode;
+    derive_phase_and_sizes(restored_status, dataset.metadata.generation);
+    let mut plan = finish(inputs, status, phase, reason, &message);
+    plan.dataset = Some(dataset);
+    Ok(plan)
 }
 
 /// Adds the restored copy to a dataset's status, and makes its version the current one.
@@ -457,26 +464,27 @@ fn with_restored_copy(mut status: DatasetStatus, version: &Found<'_>, copy: Data
 ///
 /// The restored version is its current one, and its sources are scanned only on request.
 fn recreated_dataset(inputs: &Inputs<'_>, catalog: Option<&str>, version: &Found<'_>, copy: DatasetCopy) -> Dataset {
-    let metadata = &inputs.operation.metadata;
-    let entry = catalog.and_then(|text| Dataset::from_bytes(text.as_bytes()).ok());
-    let spec = entry.as_ref().map_or_else(DatasetSpec::default, |entry| entry.spec.clone());
-    let mut dataset = Dataset::new(&metadata.namespace, &inputs.operation.spec.dataset, spec);
-    if let Some(entry) = entry {
-        dataset.metadata.labels = entry.metadata.labels;
-        dataset.metadata.annotations = entry.metadata.annotations;
+    let restore_metadata = &inputs.operation.metadata;
+    let saved_dataset = catalog.and_then(|text| Dataset::from_bytes(text.as_bytes()).ok());
+    let spec = saved_dataset.as_ref().map_or_else(DatasetSpec::default, |saved_dataset| saved_dataset.spec.clone());
+    let mut dataset = Dataset::new(&restore_metadata.namespace, &inputs.operation.spec.dataset, spec);
+    if let Some(saved_dataset) = saved_dataset {
+        dataset.metadata.labels = saved_dataset.metadata.labels;
+        dataset.metadata.annotations = saved_dataset.metadata.annotations;
         // This rescan request was already handled in the original federation.
         dataset.metadata.annotations.remove(crate::datasets::dataset_controller::rescan::REQUESTED);
     }
     // The new dataset is trusted as an administrator's only if both the snapshot's dataset and this restore are
     // trusted.
-    let marks = [dataset.metadata.trusted(), metadata.trusted()];
-    let trusted = if marks.contains(&Some(false)) { Some(false) } else { marks[0].and(marks[1]) };
-    dataset.metadata.inherit_creator(metadata);
+    let trust_marks = [dataset.metadata.trusted(), restore_metadata.trusted()];
+    let trusted = if trust_marks.contains(&Some(false)) { Some(false) } else { trust_marks[0].and(trust_marks[1]) };
+    dataset.metadata.inherit_creator(restore_metadata);
     dataset.metadata.annotations.retain(|key, _| key != RESTORE_SCOPE && key != TRUSTED);
     dataset.metadata.annotations.extend(trusted.map(|mark| (TRUSTED.to_owned(), mark.to_string())));
     dataset.metadata.generation = 1;
     dataset.metadata.creation_timestamp = Some(inputs.now);
-    let known = DatasetStatus { observed_generation: 1, scanned_time: Some(inputs.now), ..DatasetStatus::default() };
-    dataset.status = Some(with_restored_copy(known, version, copy));
+    let scanned_status =
+        DatasetStatus { observed_generation: 1, scanned_time: Some(inputs.now), ..DatasetStatus::default() };
+    dataset.status = Some(with_restored_copy(scanned_status, version, copy));
     dataset
 }

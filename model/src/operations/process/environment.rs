@@ -12,14 +12,14 @@ const VERSIONS: &str = "FLUVIAL_VERSIONS";
 
 /// The spec's processor, with `FLUVIAL_VERSIONS` in each container that does not have it yet.
 pub fn processor(spec: &DataProcessSpec) -> Processor {
-    let versions: BTreeMap<_, _> =
+    let versions_by_path: BTreeMap<_, _> =
         spec.named_versions().map(|(claim, reference)| (claim.mount_path, reference)).collect();
     let mut processor = spec.processor.clone();
-    if versions.is_empty() {
+    if versions_by_path.is_empty() {
         return processor;
     }
-    let variable = [("name", VERSIONS.to_owned()), ("value", json!(versions).to_string())];
-    let variable: Map<_, _> = variable.into_iter().map(|(key, text)| (key.to_owned(), text.into())).collect();
+    let fields = [("name", VERSIONS.to_owned()), ("value", json!(versions_by_path).to_string())];
+    let variable: Map<_, _> = fields.into_iter().map(|(key, text)| (key.to_owned(), text.into())).collect();
     if let Some(env) = processor.script.as_mut().map(|script| script.env.get_or_insert_default())
         && env.iter().all(|other| other.0.get("name") != variable.get("name"))
     {

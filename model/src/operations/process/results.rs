@@ -38,8 +38,8 @@ pub(super) struct Results {
 /// Works out what an exited job has read and written. Requests a scan of each writable dataset and, once the scans are
 /// done, records the job's input and output versions.
 pub(super) fn collect(inputs: &Inputs<'_>, status: &mut DataProcessStatus, is_on_host: bool) -> Results {
-    let exited = *status.exited_time.get_or_insert(inputs.now);
-    let waited = inputs.now.duration_since(exited);
+    let exit_time = *status.exited_time.get_or_insert(inputs.now);
+    let time_since_exit = inputs.now.duration_since(exit_time);
     let mut datasets = inputs.datasets.clone();
     let mut outputs = BTreeSet::new();
     let mut results = Results { failure: unreadable_input(inputs), ..Results::default() };
@@ -49,12 +49,12 @@ pub(super) fn collect(inputs: &Inputs<'_>, status: &mut DataProcessStatus, is_on
     }
     for (index, volume) in status.volumes.iter_mut().enumerate().filter(|(_, volume)| volume.mode != VolumeMode::Pinned)
     {
-        let VersionId { dataset: name, uid, version: start, .. } = &volume.start;
+        let VersionId { dataset: name, uid, version: start_version, .. } = &volume.start;
         let Some(dataset) = datasets.get_mut(name).filter(|dataset| dataset.metadata.uid == *uid) else { continue };
         let dataset_status = dataset.status.get_or_insert_default();
-        let change = version_change(&volume.start, dataset_status.version);
+        let change_message = version_change(&volume.start, dataset_status.version);
         if volume.mode == VolumeMode::Following {
-            results.failure = results.failure.or(change.map(|message| (Reason::DatasetChanged, message)));
+            results.failure = results.failure.or(change_message.map(|message| (Reason::DatasetChanged, message)));
             continue;
         }
         // Only Fluvial's own mounts on hosts report whether this job wrote. In all other cases, assume that it did.
@@ -66,35 +66,35 @@ pub(super) fn collect(inputs: &Inputs<'_>, status: &mut DataProcessStatus, is_on
             volume.awaited_scan = Some(rescan::request_soon(dataset_status));
         }
         let is_listed = volume.awaited_scan.is_some_and(|scan| dataset_status.scan.listed_changes >= scan);
-        match rescan::problem(dataset_status, inputs.clusters) {
-            _ if is_listed && change.is_none() => {}
+        if is_listed && change_message.is_none() {
+            continue;
+        }
+        let scan_problem = rescan::problem(dataset_status, inputs.clusters);
+        if is_listed && has_written {
             // The job wrote and the scan found a new version, so that version is the job's output.
-            _ if is_listed && has_written => {
-                let current = dataset_status.current_version().cloned();
-                outputs.extend(current.map(|version| dataset.version_id(&version)));
+            let current_version = dataset_status.current_version().cloned();
+            outputs.extend(current_version.map(|version| dataset.version_id(&version)));
+        } else if !has_written && time_since_exit > WRITE_REPORT_TIMEOUT {
+            // Fail the job only if its main dataset changed before it exited. A change that only the final scan
+            // found may be older than the job, and another volume may be an output that the job did not use.
+            let replaced_time = dataset_status
+                .versions
+                .iter()
+                .find(|version| version.number == *start_version)
+                .and_then(|version| version.replaced_time);
+            if index == 0 && replaced_time.is_none_or(|time| time < exit_time) {
+                results.failure = results.failure.or(change_message.map(|message| (Reason::DatasetChanged, message)));
+            } else {
+                results.warnings.extend(change_message.map(|change_message| format!("; warning: {change_message}")));
             }
-            _ if !has_written && waited > WRITE_REPORT_TIMEOUT => {
-                // Fail the job only if its main dataset changed before it exited. A change that only the final scan
-                // found may be older than the job, and another volume may be an output that the job did not use.
-                let replaced = dataset_status
-                    .versions
-                    .iter()
-                    .find(|version| version.number == *start)
-                    .and_then(|version| version.replaced_time);
-                if index == 0 && replaced.is_none_or(|time| time < exited) {
-                    results.failure = results.failure.or(change.map(|message| (Reason::DatasetChanged, message)));
-                } else {
-                    results.warnings.extend(change.map(|change| format!("; warning: {change}")));
-                }
-            }
-            Some(why) if waited > SCAN_TIMEOUT => {
-                let message = format!("its files are at the sources of dataset {name}, which cannot be listed: {why}");
-                results.failure = Some((Reason::ResultsNotListed, message));
-            }
-            why => {
-                let why = why.map(|why| format!(": {why}")).unwrap_or_default();
-                results.waits_for = Some(format!("it has exited; waiting until dataset {name} is listed{why}"));
-            }
+        } else if let Some(why) = &scan_problem
+            && time_since_exit > SCAN_TIMEOUT
+        {
+            let message = format!("its files are at the sources of dataset {name}, which cannot be listed: {why}");
+            results.failure = Some((Reason::ResultsNotListed, message));
+        } else {
+            let why = scan_problem.map(|why| format!(": {why}")).unwrap_or_default();
+            results.waits_for = Some(format!("it has exited; waiting until dataset {name} is listed{why}"));
         }
     }
     // Lineage is recorded only when no scan is outstanding, because the list of outputs is incomplete until then.

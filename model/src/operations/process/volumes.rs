@@ -67,8 +67,8 @@ fn volume(inputs: &Inputs<'_>, cluster: &Cluster, claim: &ClaimedDataset) -> Res
     let mut status = dataset.status.clone().unwrap_or_default();
     versions::start_history(&mut status, inputs.now);
     let namespace = claim.shared().map_or("", |(namespace, _)| namespace);
-    let id = |version| VersionId { namespace: namespace.to_owned(), ..dataset.version_id(version) };
-    let pinned = |claim: String, start: VersionId| {
+    let version_id = |version| VersionId { namespace: namespace.to_owned(), ..dataset.version_id(version) };
+    let pinned_volume = |claim: String, start: VersionId| {
         if let Some(why) = features::cluster_too_old(cluster, &[features::VERSIONS.to_owned()]) {
             return Err(Unresolved::Waits(why));
         }
@@ -78,18 +78,18 @@ fn volume(inputs: &Inputs<'_>, cluster: &Cluster, claim: &ClaimedDataset) -> Res
         let version = status
             .resolve_at(reference, inputs.now)
             .map_err(|why| Unresolved::Fails(Reason::NoSuchVersion, format!("dataset {name} {why}")))?;
-        return pinned(format!("{name}@{reference}"), id(version));
+        return pinned_volume(format!("{name}@{reference}"), version_id(version));
     }
     // Wait for at most one scan of reported changes, so that a constantly changing dataset does not delay the job for
     // ever.
     let is_stale = rescan::pending_scan(&status, inputs.clusters).is_some()
         && status.scanned_time < inputs.operation.metadata.creation_timestamp;
     let is_listed = status.observed_generation == dataset.metadata.generation && !is_stale;
-    let current = if is_listed { status.current_version() } else { None };
-    let version =
-        current.ok_or_else(|| Unresolved::Waits(format!("waiting until the sources of dataset {name} are listed")))?;
+    let current_version = if is_listed { status.current_version() } else { None };
+    let version = current_version
+        .ok_or_else(|| Unresolved::Waits(format!("waiting until the sources of dataset {name} are listed")))?;
     if claim.shared().is_some() {
-        return pinned(name.clone(), id(version));
+        return pinned_volume(name.clone(), version_id(version));
     }
 
     // Only the native cache can pin a version. Other caches follow the dataset.
@@ -102,7 +102,7 @@ fn volume(inputs: &Inputs<'_>, cluster: &Cluster, claim: &ClaimedDataset) -> Res
     } else {
         VolumeMode::Following
     };
-    Ok(JobVolume { claim: name.clone(), start: id(version), mode, write_token: None, awaited_scan: None })
+    Ok(JobVolume { claim: name.clone(), start: version_id(version), mode, write_token: None, awaited_scan: None })
 }
 
 /// Whether a cluster can reach a copy of each version that the job names. The ranking of clusters does not cover this,

@@ -15,24 +15,29 @@ pub(crate) fn bytes(prefixes: &[String]) -> usize {
 /// Prefixes that cover `paths` and fit into [`MAX_BYTES`]. If the paths must be shortened, the result takes at most
 /// half of the limit, to leave room for further paths.
 pub(crate) fn bounded<'a>(paths: impl Iterator<Item = &'a str>) -> Vec<String> {
-    let whole = disjoint(paths, MAX_PREFIX_BYTES);
-    if bytes(&whole) <= MAX_BYTES {
-        return whole;
+    let full_paths = disjoint(paths, MAX_PREFIX_BYTES);
+    if bytes(&full_paths) <= MAX_BYTES {
+        return full_paths;
     }
     // Adjacent paths with the longest common prefix are merged first, so a path that resembles no other stays complete.
     let shared_length =
         |one: &str, other: &str| one.bytes().zip(other.bytes()).take_while(|(one, other)| one == other).count();
-    let mut lengths: Vec<_> = whole.windows(2).map(|pair| shared_length(&pair[0], &pair[1])).collect();
-    lengths.sort_unstable();
-    lengths.dedup();
+    let mut shared_lengths: Vec<_> = full_paths.windows(2).map(|pair| shared_length(&pair[0], &pair[1])).collect();
+    shared_lengths.sort_unstable();
+    shared_lengths.dedup();
     // Replaces each run of paths that share at least `length` bytes by the run's common prefix.
-    let merged = |length: usize| {
-        let groups = whole.chunk_by(|one, other| shared_length(one, other) >= length);
-        let common = groups.map(|group| cut(&group[0], shared_length(&group[0], &group[group.len() - 1])));
-        disjoint(common, MAX_PREFIX_BYTES)
+    let merge_at_length = |length: usize| {
+        let groups = full_paths.chunk_by(|one, other| shared_length(one, other) >= length);
+        let common_prefixes = groups.map(|group| cut(&group[0], shared_length(&group[0], &group[group.len() - 1])));
+        disjoint(common_prefixes, MAX_PREFIX_BYTES)
     };
     // Try ever shorter lengths until the result fits.
-    lengths.into_iter().rev().map(merged).find(|prefixes| bytes(prefixes) <= MAX_BYTES / 2).unwrap_or_default()
+    shared_lengths
+        .into_iter()
+        .rev()
+        .map(merge_at_length)
+        .find(|prefixes| bytes(prefixes) <= MAX_BYTES / 2)
+        .unwrap_or_default()
 }
 
 /// The first `length` bytes of a path at most. A trailing slash is removed, so that the prefix also covers the

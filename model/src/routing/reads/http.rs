@@ -40,9 +40,9 @@ impl Answer {
     /// `header` looks up a request header by its lower-case name.
     pub fn decide<'a>(file: &File, tag: &str, header: impl Fn(&'static str) -> Option<&'a str>) -> Self {
         // Clients may still hold the tags that earlier releases made from digests.
-        let by_digest = file.digest.map(|digest| format!("b3-{digest}"));
+        let legacy_tag = file.digest.map(|digest| format!("b3-{digest}"));
         let modified = modified(file);
-        let is_tag = |text: &str| [Some(tag), by_digest.as_deref()].contains(&Some(text.trim_matches('"')));
+        let is_tag = |text: &str| [Some(tag), legacy_tag.as_deref()].contains(&Some(text.trim_matches('"')));
         // Whether the header `name` lists the file's tag; `None` if the request lacks that header.
         let lists_tag = |name, accepts_weak: bool| {
             let matches = |text: &str| {
@@ -51,8 +51,8 @@ impl Answer {
             };
             Some(header(name)?.split(',').map(str::trim).any(matches))
         };
-        let date = |name| DateTimeParser::new().parse_timestamp(header(name)?).ok();
-        let unmodified_since = |name| Some(modified <= date(name)?);
+        let date_in = |name| DateTimeParser::new().parse_timestamp(header(name)?).ok();
+        let unmodified_since = |name| Some(modified <= date_in(name)?);
 
         // A condition on the tag takes precedence over one on the date. Only `If-None-Match` accepts weak tags.
         if lists_tag("if-match", false).or_else(|| unmodified_since("if-unmodified-since")) == Some(false) {
@@ -63,7 +63,7 @@ impl Answer {
         }
 
         // The range is ignored if `If-Range` names another version of the file.
-        let range_applies = header("if-range").is_none_or(|text| is_tag(text) || date("if-range") == Some(modified));
+        let range_applies = header("if-range").is_none_or(|text| is_tag(text) || date_in("if-range") == Some(modified));
         if !range_applies {
             return Self::Whole;
         }

@@ -83,12 +83,12 @@ impl<'a> Boundary<'a> {
         cluster: &str,
         endpoints: impl IntoIterator<Item = &'e mut Endpoint>,
     ) {
-        let author = Boundary::of(self.scope.grants, self.clusters, &dataset.metadata);
-        if author.is_confined() || !self.scope.grants.is_open() {
-            let named = dataset.spec.readable_mounts();
+        let author_boundary = Boundary::of(self.scope.grants, self.clusters, &dataset.metadata);
+        if author_boundary.is_confined() || !self.scope.grants.is_open() {
+            let spec_mounts = dataset.spec.readable_mounts();
             let is_named =
-                |endpoint: &&mut Endpoint| !endpoint.is_home && named.iter().any(|(_, uri)| *uri == endpoint.uri);
-            endpoints.into_iter().filter(is_named).for_each(|endpoint| author.confine(cluster, endpoint));
+                |endpoint: &&mut Endpoint| !endpoint.is_home && spec_mounts.iter().any(|(_, uri)| *uri == endpoint.uri);
+            endpoints.into_iter().filter(is_named).for_each(|endpoint| author_boundary.confine(cluster, endpoint));
         }
     }
 
@@ -132,20 +132,30 @@ impl<'a> Boundary<'a> {
             return;
         }
         let access = self.folder_access(cluster);
-        let Some(own) = access.granted() else { return };
-        let is_here =
-            |other: &str| other == fluvial_kinds::lending::ALL || folders::share_machine(cluster, other, self.clusters);
-        let stores = stores.filter(|(other, _)| is_here(other)).filter_map(|(_, uri)| Uri::parse(uri).ok());
-        let granted =
-            self.scope.grants.specs.values().flat_map(|spec| &spec.folders).filter(|folder| is_here(&folder.cluster));
+        let Some(own_folders) = access.granted() else { return };
+        let is_on_this_machine = |other_cluster: &str| {
+            other_cluster == fluvial_kinds::lending::ALL
+                || folders::share_machine(cluster, other_cluster, self.clusters)
+        };
+        let stores = stores
+            .filter(|(other_cluster, _)| is_on_this_machine(other_cluster))
+            .filter_map(|(_, uri)| Uri::parse(uri).ok());
+        let granted_folders = self
+            .scope
+            .grants
+            .specs
+            .values()
+            .flat_map(|spec| &spec.folders)
+            .filter(|folder| is_on_this_machine(&folder.cluster));
         // Hide the folders that any grant names on this machine, except those within this namespace's own folders.
-        let others = granted
-            .map(|folder| folder.path.trim_end_matches('/').to_owned())
-            .filter(|path| !path.is_empty() && !own.iter().any(|own| crate::place::is_within(path, own)));
-        let hidden: BTreeSet<String> =
-            stores.filter(Uri::is_folder).map(|uri| uri.path().to_owned()).chain(others).collect();
+        let foreign_folders =
+            granted_folders.map(|folder| folder.path.trim_end_matches('/').to_owned()).filter(|path| {
+                !path.is_empty() && !own_folders.iter().any(|own_folder| crate::place::is_within(path, own_folder))
+            });
+        let hidden_folders: BTreeSet<String> =
+            stores.filter(Uri::is_folder).map(|uri| uri.path().to_owned()).chain(foreign_folders).collect();
         work.confined = true;
-        work.hidden_folders = hidden.into_iter().collect();
+        work.hidden_folders = hidden_folders.into_iter().collect();
         work.folder_access = access;
     }
 
@@ -162,16 +172,16 @@ impl<'a> Boundary<'a> {
     /// work's endpoints must have been limited already.
     pub fn refusal(&self, cluster: &str, work: &Work) -> Option<String> {
         let work = work.underlying();
-        let mut missing = Vec::new();
+        let mut missing_grants = Vec::new();
         if self.scope.grants.is_open() || is_maintenance(work) {
             return None;
         }
-        // Adds to `missing` the grants that are lacking for a cluster and for some paths in it.
-        let mut check = |cluster: &str, paths: Vec<&str>| {
+        // Collects the grants that are lacking for a cluster and for some paths in it.
+        let mut check_grants = |cluster: &str, paths: Vec<&str>| {
             if !self.scope.may_use(cluster, true) {
-                missing.push(Need::Cluster(cluster.to_owned()));
+                missing_grants.push(Need::Cluster(cluster.to_owned()));
             }
-            missing.extend(self.missing_folders(cluster, paths.into_iter()));
+            missing_grants.extend(self.missing_folders(cluster, paths.into_iter()));
         };
         let mut paths: Vec<&str> = work.endpoints().flat_map(confined_paths).collect();
         // A mount also needs its directory, and a relayed copy also needs the relay's cluster.
@@ -182,12 +192,12 @@ impl<'a> Boundary<'a> {
                 paths.push(&mount.directory);
             }
             Work::Migrate(MigrateWork { relay: Some(relay), sources, .. }) => {
-                check(&relay.cluster, sources.iter().flat_map(confined_paths).collect());
+                check_grants(&relay.cluster, sources.iter().flat_map(confined_paths).collect());
             }
             _ => {}
         }
-        check(cluster, paths);
-        self.scope.lacks(&missing)
+        check_grants(cluster, paths);
+        self.scope.lacks(&missing_grants)
     }
 
     /// Returns the work in the form in which the cluster may receive it, or `None` if the grants forbid it.
@@ -201,19 +211,22 @@ impl<'a> Boundary<'a> {
         let is_refused = self.refusal(cluster, work).is_some();
         let mut work = work.clone();
 
-        match &mut work {
-            _ if !is_refused => {}
-            _ if !is_assigned => return None,
-            // Cancelled work may still clean up, but without the Secrets of its sources.
-            Work::Migrate(copy) | Work::Restore(RestoreWork { copy, .. }) if copy.cancel => {
-                copy.sources.iter_mut().for_each(|source| source.secrets.clear());
+        if is_refused {
+            if !is_assigned {
+                return None;
             }
-            Work::Process(job) if job.cancel => {}
-            Work::Paused(paused) => paused.without_secrets = true,
-            Work::Migrate(_) | Work::Restore(_) | Work::Backup(_) | Work::Process(_) => {
-                work = Work::Paused(PausedWork { paused: Box::new(work), without_secrets: true });
+            match &mut work {
+                // Cancelled work may still clean up, but without the Secrets of its sources.
+                Work::Migrate(copy) | Work::Restore(RestoreWork { copy, .. }) if copy.cancel => {
+                    copy.sources.iter_mut().for_each(|source| source.secrets.clear());
+                }
+                Work::Process(job) if job.cancel => {}
+                Work::Paused(paused) => paused.without_secrets = true,
+                Work::Migrate(_) | Work::Restore(_) | Work::Backup(_) | Work::Process(_) => {
+                    work = Work::Paused(PausedWork { paused: Box::new(work), without_secrets: true });
+                }
+                _ => return None,
             }
-            _ => return None,
         }
         self.withhold_nearby_keys(cluster, &mut work);
         Some(Cow::Owned(work))
@@ -262,8 +275,8 @@ impl<'a> Boundary<'a> {
         // The endpoints are limited to granted folders, so their paths must be granted and the agent must enforce that.
         let too_old =
             || features::cluster_too_old(self.clusters.get(cluster)?, &[features::GRANTED_FOLDERS.to_owned()]);
-        let missing = self.missing_folders(cluster, endpoints.iter().flat_map(confined_paths));
-        match self.scope.lacks(&missing).or_else(too_old) {
+        let missing_grants = self.missing_folders(cluster, endpoints.iter().flat_map(confined_paths));
+        match self.scope.lacks(&missing_grants).or_else(too_old) {
             Some(why) => Err(why),
             None => Ok(endpoints),
         }
