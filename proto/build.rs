@@ -20,19 +20,19 @@ fn main() -> Result<(), Box<dyn Error>> {
     files.extend(OF_KUBELETS.map(|file| root.join(file)));
     let descriptors = protox::compile(&files, [root])?;
     // List the paths of Fluvial's own methods. Each needs an access rule, or else the build fails.
-    let ours = descriptors.file.iter().filter(|file| file.package().starts_with("fluvial."));
-    let methods = ours.flat_map(|file| {
-        let of_service = |service: &'_ prost_types::ServiceDescriptorProto| {
+    let fluvial_files = descriptors.file.iter().filter(|file| file.package().starts_with("fluvial."));
+    let methods = fluvial_files.flat_map(|file| {
+        let method_paths = |service: &'_ prost_types::ServiceDescriptorProto| {
             let path = format!("/{}.{}", file.package(), service.name());
             service.method.iter().map(|method| format!("{path}/{}", method.name())).collect::<Vec<_>>()
         };
-        file.service.iter().flat_map(of_service).collect::<Vec<_>>()
+        file.service.iter().flat_map(method_paths).collect::<Vec<_>>()
     });
     let methods: Vec<String> = methods.collect();
-    let out = std::env::var("OUT_DIR")?;
-    std::fs::write(Path::new(&out).join("methods.rs"), format!("&{methods:?}"))?;
-    std::fs::write(Path::new(&out).join("services.rs"), wrappers::services(&descriptors))?;
-    std::fs::write(Path::new(&out).join("clients.rs"), wrappers::clients(&descriptors))?;
+    let out_dir = std::env::var("OUT_DIR")?;
+    std::fs::write(Path::new(&out_dir).join("methods.rs"), format!("&{methods:?}"))?;
+    std::fs::write(Path::new(&out_dir).join("services.rs"), wrappers::services(&descriptors))?;
+    std::fs::write(Path::new(&out_dir).join("clients.rs"), wrappers::clients(&descriptors))?;
     tonic_prost_build::configure().codec_path("crate::codec::SmallBuffers").bytes(".").compile_fds(descriptors)?;
     Ok(())
 }

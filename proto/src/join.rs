@@ -59,7 +59,7 @@ pub async fn request(
     let mut client = JoinServiceClient::new(channel);
     let deadline = tokio::time::Instant::now() + TIMEOUT;
     let mut delays = retry_delays.iter();
-    let mut previous = None;
+    let mut previous_failure = None;
     loop {
         let failure = match tokio::time::timeout_at(deadline, Box::pin(client.join(request.clone()))).await {
             Ok(Ok(response)) => return Ok(response.into_inner()),
@@ -67,14 +67,14 @@ pub async fn request(
             Err(_) => {
                 // After the deadline, the previous attempt's failure is reported if there is one, as it says more.
                 let timeout = Status::deadline_exceeded(format!("no answer within {TIMEOUT:?}"));
-                return Err(previous.unwrap_or_else(|| JoinFailure(Box::new(timeout))));
+                return Err(previous_failure.unwrap_or_else(|| JoinFailure(Box::new(timeout))));
             }
         };
         match delays.next() {
             Some(delay) if !failure.is_refusal() => tokio::time::sleep(*delay).await,
             _ => return Err(failure),
         }
-        previous = Some(failure);
+        previous_failure = Some(failure);
     }
 }
 

@@ -46,15 +46,15 @@ fn entry(number: u64) -> Entry {
 /// Runs one case with this many concurrent clients. Returns the requests per second, and the median and 99th percentile
 /// of the latency.
 async fn measure(store: &RaftStore, kind: Kind, clients: usize) -> (f64, Duration, Duration) {
-    let end = Instant::now() + CASE;
+    let deadline = Instant::now() + CASE;
     // Each client repeats its request until the time is up, and records the latencies.
     let tasks: Vec<_> = (0..clients)
         .map(|client| {
             let store = store.clone();
             tokio::spawn(async move {
-                let mut times = Vec::new();
+                let mut latencies = Vec::new();
                 let mut number = 0_u64;
-                while Instant::now() < end {
+                while Instant::now() < deadline {
                     let key = format!("bench/{client}/{}", number % 1000);
                     let start = Instant::now();
                     match kind {
@@ -66,20 +66,20 @@ async fn measure(store: &RaftStore, kind: Kind, clients: usize) -> (f64, Duratio
                         }
                         Kind::Read => drop(store.get(&key, Consistency::Linearizable).await.unwrap()),
                     }
-                    times.push(start.elapsed());
+                    latencies.push(start.elapsed());
                     number += 1;
                 }
-                times
+                latencies
             })
         })
         .collect();
-    let mut times = Vec::new();
+    let mut latencies = Vec::new();
     for task in tasks {
-        times.extend(task.await.unwrap());
+        latencies.extend(task.await.unwrap());
     }
-    times.sort_unstable();
-    let percentile = |share: usize| times[(times.len() * share / 100).min(times.len() - 1)];
-    (times.len() as f64 / CASE.as_secs_f64(), percentile(50), percentile(99))
+    latencies.sort_unstable();
+    let percentile = |percent: usize| latencies[(latencies.len() * percent / 100).min(latencies.len() - 1)];
+    (latencies.len() as f64 / CASE.as_secs_f64(), percentile(50), percentile(99))
 }
 
 #[tokio::main]

@@ -158,16 +158,17 @@ pub async fn watch_stalls(health: Arc<Health>, limit: Duration) {
     let mut ticks = tokio::time::interval(POLL_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     // For the log and the catalog: the write that the last check saw, and for how many checks it has been running.
-    let mut last_seen = [(None, 0_u32); 2];
+    let mut observed_writes = [(None, 0_u32); 2];
     loop {
         ticks.tick().await;
         let workers = [("the log", &health.log), ("the catalog", &health.machine)];
-        for ((what, worker), (write_sequence, count)) in workers.into_iter().zip(&mut last_seen) {
+        for ((worker_name, worker), (write_sequence, stalled_polls)) in workers.into_iter().zip(&mut observed_writes) {
             let current_write = worker.in_progress();
-            *count = if current_write.is_some() && current_write == *write_sequence { *count + 1 } else { 0 };
+            *stalled_polls =
+                if current_write.is_some() && current_write == *write_sequence { *stalled_polls + 1 } else { 0 };
             *write_sequence = current_write;
-            if *count >= max_polls {
-                let reason = format!("the disk has stalled: a write of {what} took more than {limit:?}");
+            if *stalled_polls >= max_polls {
+                let reason = format!("the disk has stalled: a write of {worker_name} took more than {limit:?}");
                 health.fail(FailureKind::DiskStalled, reason);
                 return;
             }

@@ -222,15 +222,15 @@ impl LogStore {
         let counter_path = path.with_extension("mark");
         let counter_error = |source| LogError::CommitCounter { path: counter_path.clone(), source };
         let counter = CommitCounter::open(&counter_path).map_err(counter_error)?;
-        let synced =
+        let synced_commits =
             counter.read().map_err(counter_error)?.map_err(|_| LogError::DamagedMeta { name: "its length" })?;
-        let next = state.last.map_or(0, |last| last.index + 1);
-        let extent = Extent::read(&db)?.unwrap_or(Extent { commits: 0, next });
-        if extent.commits < synced {
-            return Err(LogError::Lost { found: extent.commits, synced });
+        let next_index = state.last.map_or(0, |last| last.index + 1);
+        let extent = Extent::read(&db)?.unwrap_or(Extent { commits: 0, next: next_index });
+        if extent.commits < synced_commits {
+            return Err(LogError::Lost { found: extent.commits, synced: synced_commits });
         }
-        if extent.next != next {
-            return Err(LogError::End { found: next, written: extent.next });
+        if extent.next != next_index {
+            return Err(LogError::End { found: next_index, written: extent.next });
         }
         // The log is intact, so start its writer.
         let reader = database::open_reader(path, BUSY).map_err(open_error)?;
@@ -249,8 +249,8 @@ impl LogStore {
             // In a simulation, a task replaces the writer thread. The task also ends when the queue closes.
             fluvial_runtime::spawn(async move {
                 let mut queue = queue;
-                while let Some(first) = queue.recv().await {
-                    let mut jobs = gather(first, &mut queue);
+                while let Some(first_job) = queue.recv().await {
+                    let mut jobs = gather(first_job, &mut queue);
                     if injected_bug!(ReplyBeforeSync) {
                         reply_early(&mut jobs);
                     }
@@ -264,8 +264,8 @@ impl LogStore {
         let thread = std::thread::Builder::new()
             .name("fluvial-log".into())
             .spawn(move || {
-                while let Some(first) = queue.blocking_recv() {
-                    writer.serve(gather(first, &mut queue));
+                while let Some(first_job) = queue.blocking_recv() {
+                    writer.serve(gather(first_job, &mut queue));
                 }
             })
             .map_err(LogError::Thread)?;
@@ -278,7 +278,7 @@ impl LogStore {
         let vote: Option<v1::RaftVote> = read_meta(db, VOTE)?;
         let vote = match vote {
             None => None,
-            some => Some(vote_in(some, "RaftVote").map_err(|_| LogError::DamagedMeta { name: VOTE })?),
+            stored_vote => Some(vote_in(stored_vote, "RaftVote").map_err(|_| LogError::DamagedMeta { name: VOTE })?),
         };
         let purged: Option<LogId> = read_meta::<v1::RaftLogId>(db, PURGED)?.map(log_id_in);
         let mut state = State {
@@ -288,7 +288,7 @@ impl LogStore {
             last: purged,
             ..State::default()
         };
-        let mut expected = None;
+        let mut expected_index = None;
         #[cfg(debug_assertions)]
         let mut entries = Vec::new();
         let mut statement = db.prepare("SELECT idx, checksum, record FROM entries ORDER BY idx").map_err(read_error)?;
@@ -296,10 +296,10 @@ impl LogStore {
         while let Some(row) = rows.next().map_err(read_error)? {
             let (index, checksum, record) = read_row(row).map_err(read_error)?;
             let entry = decode(index, checksum, record)?;
-            if expected.is_some_and(|expected| expected != index) {
+            if expected_index.is_some_and(|expected_index| expected_index != index) {
                 return Err(LogError::Damaged { index, reason: "the records before it are missing".into() });
             }
-            expected = Some(index + 1);
+            expected_index = Some(index + 1);
             #[cfg(debug_assertions)]
             entries.push((entry.log_id.into(), crate::simulation::digest(&entry)));
             state.flushed = index;
@@ -307,8 +307,8 @@ impl LogStore {
             state.shrink();
         }
         // Earlier releases could store a commit index beyond the last entry. Such an index is ignored.
-        let end = state.last.map_or(0, |last| last.index);
-        state.committed = state.committed.filter(|id| id.index <= end);
+        let last_index = state.last.map_or(0, |last| last.index);
+        state.committed = state.committed.filter(|id| id.index <= last_index);
         state.cache_first =
             if state.cache.is_empty() { state.last.map_or(0, |last| last.index + 1) } else { state.cache_first };
         seen!(Opened { vote: state.vote.map(Into::into), purged: state.purged.map(Into::into), entries });
@@ -356,24 +356,24 @@ impl LogStore {
         wait.await.map_err(|_| io::Error::other("the log's writer has ended"))?
     }
 
-    /// Reads the entries `start..end` in order, and stops after about `limit` bytes. Returns at least one entry if the
-    /// range has any.
-    fn read(&self, start: u64, end: u64, limit: usize) -> Result<Vec<Entry>, LogError> {
+    /// Reads the entries `start..end` in order, and stops after about `byte_limit` bytes. Returns at least one entry if
+    /// the range has any.
+    fn read(&self, start: u64, end: u64, byte_limit: usize) -> Result<Vec<Entry>, LogError> {
         let mut bytes = 0;
         let mut fits_limit = |entry: &Entry| {
-            let first = bytes == 0;
+            let is_first_entry = bytes == 0;
             bytes += entry_bytes(entry);
-            first || bytes <= limit
+            is_first_entry || bytes <= byte_limit
         };
         // The newest entries are in memory. If the range begins before them, that part is read from the database.
-        let (cached_from, cached) = {
+        let (first_cached_index, cached_entries) = {
             let state = lock(&self.inner.state);
             let skip = usize::try_from(start.saturating_sub(state.cache_first)).unwrap_or(usize::MAX);
-            let wanted = state.cache.iter().skip(skip).take_while(|entry| entry.log_id.index < end);
+            let cached_in_range = state.cache.iter().skip(skip).take_while(|entry| entry.log_id.index < end);
             if start >= state.cache_first {
-                return Ok(wanted.take_while(|entry| fits_limit(entry)).cloned().collect());
+                return Ok(cached_in_range.take_while(|entry| fits_limit(entry)).cloned().collect());
             }
-            (state.cache_first, wanted.cloned().collect::<Vec<_>>())
+            (state.cache_first, cached_in_range.cloned().collect::<Vec<_>>())
         };
         let mut entries = Vec::new();
         {
@@ -381,7 +381,8 @@ impl LogStore {
             let mut statement = reader
                 .prepare_cached("SELECT idx, checksum, record FROM entries WHERE idx >= ?1 AND idx < ?2 ORDER BY idx")
                 .map_err(read_error)?;
-            let mut rows = statement.query(params![signed(start), signed(end.min(cached_from))]).map_err(read_error)?;
+            let mut rows =
+                statement.query(params![signed(start), signed(end.min(first_cached_index))]).map_err(read_error)?;
             while let Some(row) = rows.next().map_err(read_error)? {
                 let (index, checksum, record) = read_row(row).map_err(read_error)?;
                 let entry = decode(index, checksum, record)?;
@@ -391,7 +392,7 @@ impl LogStore {
                 entries.push(entry);
             }
         }
-        entries.extend(cached.into_iter().take_while(|entry| fits_limit(entry)));
+        entries.extend(cached_entries.into_iter().take_while(|entry| fits_limit(entry)));
         if let Some(hole) = entries.windows(2).find(|pair| pair[0].log_id.index + 1 != pair[1].log_id.index) {
             let index = hole[1].log_id.index;
             return Err(LogError::Damaged { index, reason: "the records before it are missing".into() });
@@ -476,21 +477,21 @@ impl Writer {
         let mut committed = None;
         self.with_state(|state| committed = state.committed);
         if self.failed.is_none() {
-            let written = self.write(&jobs, committed).map_err(io::Error::other);
-            if let Err(error) = written.and_then(|()| self.counter.set(self.extent.commits)) {
+            let write_result = self.write(&jobs, committed).map_err(io::Error::other);
+            if let Err(error) = write_result.and_then(|()| self.counter.set(self.extent.commits)) {
                 self.health.fail_with("the log cannot be written", &error);
                 self.failed = Some(error.to_string());
             }
         }
         // Entries that are now on disk may leave the cache.
         if self.failed.is_none() {
-            let flushed = jobs.iter().rev().find_map(|job| match job {
+            let flushed_index = jobs.iter().rev().find_map(|job| match job {
                 Job::Append { entries, .. } => entries.last().map(|entry| entry.log_id.index),
                 _ => None,
             });
-            if let Some(flushed) = flushed {
+            if let Some(flushed_index) = flushed_index {
                 self.with_state(|state| {
-                    state.flushed = flushed;
+                    state.flushed = flushed_index;
                     state.shrink();
                 });
             }
@@ -521,12 +522,12 @@ impl Writer {
     /// Writes `jobs`, the commit index, and the log's new commit count and end (`Extent`) in one synced transaction.
     fn write(&mut self, jobs: &[Job], committed: Option<LogId>) -> rusqlite::Result<()> {
         let _working = self.health.log.begin();
-        let mut limit = None;
-        self.with_state(|state| limit = state.limit);
+        let mut size_limit = None;
+        self.with_state(|state| size_limit = state.limit);
         let txn = self.db.transaction()?;
         let mut extent = Extent { commits: self.extent.commits + 1, ..self.extent };
         for job in jobs {
-            let before = extent.next;
+            let next_before_job = extent.next;
             extent.next = extent.after(job);
             match job {
                 Job::Append { entries, .. } => {
@@ -541,14 +542,14 @@ impl Writer {
                 Job::Flush { .. } => {}
                 Job::Vote { .. } if injected_bug!(VoteNotSynced) => {}
                 Job::Vote { vote, .. } => write_meta(&txn, VOTE, &vote_out(vote))?,
-                Job::Truncate { .. } if injected_bug!(TruncateInMemory) => extent.next = before,
+                Job::Truncate { .. } if injected_bug!(TruncateInMemory) => extent.next = next_before_job,
                 Job::Truncate { from, .. } => {
                     txn.prepare_cached("DELETE FROM entries WHERE idx >= ?1")?.execute([signed(*from)])?;
                 }
                 Job::Purge { upto, .. } => {
                     txn.prepare_cached("DELETE FROM entries WHERE idx <= ?1")?.execute([signed(upto.index)])?;
                     write_meta(&txn, PURGED, &log_id_out(upto))?;
-                    vacuum::shrink_towards(&txn, limit.unwrap_or(u64::MAX))?;
+                    vacuum::shrink_towards(&txn, size_limit.unwrap_or(u64::MAX))?;
                 }
             }
         }

@@ -42,30 +42,30 @@ pub async fn next_round<T>(progress: &mut watch::Receiver<T>, has_work: bool) {
 
 /// Shrinks the catalog, takes snapshots and purges the log, until Raft stops.
 pub async fn bound_files(inner: Arc<Inner>, log: LogStore, catalog: Arc<Mutex<Catalog>>) {
-    let mut applied = inner.shared.applied();
+    let mut applied_entries = inner.shared.applied();
     let mut is_shrinking = false;
     let mut purge_target = 0;
     loop {
-        next_round(&mut applied, is_shrinking).await;
+        next_round(&mut applied_entries, is_shrinking).await;
 
         // Shrink the catalog and measure the disk.
         let catalog = Arc::clone(&catalog);
         let health = Arc::clone(&inner.shared.health);
         let space = inner.space.clone();
-        let tidied = blocking(move || (machine::lock(&catalog).tidy(&health), space.volume())).await;
-        let Ok((has_more, volume)) = tidied else { return };
+        let tidy_result = blocking(move || (machine::lock(&catalog).tidy(&health), space.volume())).await;
+        let Ok((has_more, volume)) = tidy_result else { return };
         is_shrinking = has_more;
         let Some(volume) = volume else { continue };
-        let limit = volume.log_limit();
-        log.set_limit(limit);
+        let log_limit = volume.log_limit();
+        log.set_limit(log_limit);
 
         // Take a snapshot if the log since the last one has reached its limit, or if that one is oversized or damaged.
         let snapshot_entries = inner.raft.metrics().borrow_watched().snapshot.map_or(0, |id| id.index + 1);
-        let has_new_entries = *applied.borrow() > snapshot_entries;
-        let is_due = (has_new_entries && log.sizes(|sizes| sizes.bytes_from(snapshot_entries)) >= limit)
+        let has_new_entries = *applied_entries.borrow() > snapshot_entries;
+        let is_snapshot_due = (has_new_entries && log.sizes(|sizes| sizes.bytes_from(snapshot_entries)) >= log_limit)
             || (!is_shrinking && has_oversized_snapshot(&volume))
             || inner.snapshots.is_damaged();
-        if is_due && volume.incoming == 0 && inner.snapshots.has_space(volume.catalog) {
+        if is_snapshot_due && volume.incoming == 0 && inner.snapshots.has_space(volume.catalog) {
             inner.snapshots.force();
             if inner.raft.trigger().snapshot().await.is_err() {
                 return;
@@ -78,8 +78,8 @@ pub async fn bound_files(inner: Arc<Inner>, log: LogStore, catalog: Arc<Mutex<Ca
         if log.cut_before() >= purge_target
             && log.cut_before() < snapshot_entries
             && let Some(index) = log.sizes(|sizes| {
-                let excess = sizes.total().checked_sub(limit)?;
-                sizes.freeing((excess + limit / 4).min(PURGE_BYTES))
+                let excess = sizes.total().checked_sub(log_limit)?;
+                sizes.freeing((excess + log_limit / 4).min(PURGE_BYTES))
             })
         {
             purge_target = snapshot_entries.min(index + 1);
@@ -130,7 +130,7 @@ pub async fn bound_records(inner: Arc<Inner>) {
 async fn remove_excess(inner: &Inner, mut retention: Retention) -> Result<Retention, StoreError> {
     let space = inner.space.clone();
     let prunes_audit = all_prune_audit(inner);
-    let deciding = inner.shared.read_blocking(move |db| {
+    let decision = inner.shared.read_blocking(move |db| {
         let mut commands = Vec::new();
         if let Some(revision) = retention.history_cut(db, &space).map_err(query::failed)? {
             commands.push(v1::Command { kind: Some(Kind::Compact(revision)), prune_audit: 0 });
@@ -142,7 +142,7 @@ async fn remove_excess(inner: &Inner, mut retention: Retention) -> Result<Retent
         }
         Ok((retention, commands))
     });
-    let (retention, commands) = deciding.await?;
+    let (retention, commands) = decision.await?;
     for command in commands {
         propose::propose(inner, Command(command.encode_to_vec().into())).await?;
     }

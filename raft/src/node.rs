@@ -415,19 +415,19 @@ fn open_files(
 
     // Reuse the catalog only if the log reaches its last applied entry. A killed node may have applied entries that its
     // own log had not synced yet.
-    let reused = Catalog::reuse(dir, projection, &space)?;
+    let reused_catalog = Catalog::reuse(dir, projection, &space)?;
     let fits_log = |catalog: &Catalog| catalog.at.applied.map_or_else(|| log.cut_before() == 0, |id| log.reaches(id));
-    let reused = reused.filter(|catalog| injected_bug!(AppliedApart) || fits_log(catalog));
+    let reused_catalog = reused_catalog.filter(|catalog| injected_bug!(AppliedApart) || fits_log(catalog));
 
     // A snapshot that the reused catalog has already passed is not needed to start, so it is verified later.
-    let applied = reused.as_ref().and_then(|catalog| catalog.at.applied);
-    let is_unneeded = |snapshot| !is_simulated() && Some(snapshot) <= applied && log.reaches(snapshot);
+    let last_applied = reused_catalog.as_ref().and_then(|catalog| catalog.at.applied);
+    let is_unneeded = |snapshot| !is_simulated() && Some(snapshot) <= last_applied && log.reaches(snapshot);
     let snapshots = Snapshots::open_unverified(dir, space.clone(), snapshot_after, is_unneeded)
         .map_err(|source| OpenError::Snapshots { dir: dir.to_owned(), source })?;
     let snapshots = Arc::new(snapshots);
 
     // A new catalog can be rebuilt only if the snapshot covers every entry that the log has purged.
-    let catalog = match reused {
+    let catalog = match reused_catalog {
         Some(catalog) => catalog,
         None => {
             let can_be_rebuilt = snapshots.entries() >= log.cut_before();
@@ -472,13 +472,13 @@ fn has_ended(inner: &Inner) -> bool {
 async fn follow_leadership(inner: Arc<Inner>) {
     let mut metrics = inner.raft.server_metrics();
     loop {
-        let latest = {
+        let latest_leadership = {
             let metrics = metrics.borrow_watched();
-            let stopped = has_ended(&inner) || inner.shared.health.failure().is_some();
-            let leader = if stopped { None } else { metrics.current_leader };
+            let has_stopped = has_ended(&inner) || inner.shared.health.failure().is_some();
+            let leader = if has_stopped { None } else { metrics.current_leader };
             Leadership { leader, is_self: leader == Some(inner.peers.self_id), term: metrics.vote.leader_id.term }
         };
-        inner.leadership.send_if_modified(|current| std::mem::replace(current, latest) != latest);
+        inner.leadership.send_if_modified(|current| std::mem::replace(current, latest_leadership) != latest_leadership);
         if metrics.changed().await.is_err() {
             // Raft has stopped. This call records a failure if the stop was unexpected.
             has_ended(&inner);
@@ -501,18 +501,18 @@ async fn follow_recovery(inner: Arc<Inner>) {
 /// replicas compact identically.
 async fn forget_history(inner: Arc<Inner>) {
     // Compact a hundredth of the history at a time, which keeps each deleting transaction short.
-    let slack = (inner.history / 100).max(1);
+    let compaction_step = (inner.history / 100).max(1);
     let mut revisions = inner.shared.revisions();
-    let mut compacted_to = 0;
+    let mut compacted_revision = 0;
     loop {
         let revision = revisions.borrow_and_update().0;
-        let keep_from = revision.saturating_sub(inner.history);
+        let oldest_kept_revision = revision.saturating_sub(inner.history);
         let is_leader = inner.leadership.borrow().is_self;
-        if is_leader && keep_from >= compacted_to + slack {
-            let kind = v1::command::Kind::Compact(keep_from);
+        if is_leader && oldest_kept_revision >= compacted_revision + compaction_step {
+            let kind = v1::command::Kind::Compact(oldest_kept_revision);
             let command = Command(Bytes::from(v1::Command { kind: Some(kind), prune_audit: 0 }.encode_to_vec()));
             match propose::propose(&inner, command).await {
-                Ok(_) => compacted_to = keep_from,
+                Ok(_) => compacted_revision = oldest_kept_revision,
                 Err(error) => tracing::warn!(%error, "cannot compact the history; retrying"),
             }
         }

@@ -126,8 +126,8 @@ impl Replica {
         self.lock().as_ref().map(|open| open.source.clone()).unwrap_or_default()
     }
 
-    /// Applies `changes` and appends `audit_batches` in order, compacts the history before `forget`, and advances the
-    /// revision to `upto`. Skips anything already applied.
+    /// Applies `changes` and appends `audit_batches` in order, compacts the history before `compact_to`, and advances
+    /// the revision to `new_revision`. Skips anything already applied.
     ///
     /// # Errors
     /// On a database error; nothing is applied then.
@@ -135,23 +135,25 @@ impl Replica {
         &self,
         changes: Vec<Change>,
         audit_batches: Vec<AuditBatch>,
-        upto: Revision,
-        forget: Option<Revision>,
+        new_revision: Revision,
+        compact_to: Option<Revision>,
     ) -> Result<(), StoreError> {
         let replica = self.clone();
         blocking(move || {
-            let mut open = replica.lock();
-            let open = open.as_mut().ok_or_else(closed)?;
+            let mut guard = replica.lock();
+            let open_state = guard.as_mut().ok_or_else(closed)?;
             let health = &replica.shared.health;
             if let Some(failure) = health.failure() {
                 return Err(StoreError::stopped(&failure));
             }
             let _working = health.machine.begin();
-            let events = open.apply(changes, audit_batches, upto, forget, replica.history).map_err(|error| {
-                health.fail_with("writing the catalog", &error);
-                query::failed(error)
-            })?;
-            replica.shared.publish(events, Revision(open.catalog.at.revision), 0);
+            let events = open_state.apply(changes, audit_batches, new_revision, compact_to, replica.history).map_err(
+                |error| {
+                    health.fail_with("writing the catalog", &error);
+                    query::failed(error)
+                },
+            )?;
+            replica.shared.publish(events, Revision(open_state.catalog.at.revision), 0);
             Ok(())
         })
         .await
@@ -179,14 +181,14 @@ impl Replica {
         let replica = self.clone();
         let source = source.to_owned();
         blocking(move || {
-            let mut open = replica.lock();
-            let open = open.as_mut().ok_or_else(closed)?;
-            filling.finish(&source, revision, &replica.dir, open.catalog.generation + 1)?;
-            open.catalog = open.catalog.successor(&replica.dir).map_err(StoreError::storage)?;
-            open.source = source;
-            open.retention = Retention::default();
-            let generation = open.catalog.generation;
-            replica.shared.replace(&open.catalog.path, generation, revision, 0);
+            let mut guard = replica.lock();
+            let open_state = guard.as_mut().ok_or_else(closed)?;
+            filling.finish(&source, revision, &replica.dir, open_state.catalog.generation + 1)?;
+            open_state.catalog = open_state.catalog.successor(&replica.dir).map_err(StoreError::storage)?;
+            open_state.source = source;
+            open_state.retention = Retention::default();
+            let generation = open_state.catalog.generation;
+            replica.shared.replace(&open_state.catalog.path, generation, revision, 0);
             Catalog::remove_others(&replica.dir, generation).map_err(StoreError::storage)
         })
         .await
@@ -228,18 +230,19 @@ impl Replica {
     /// Compacts one step of the history if it is too large, and shrinks the catalog. Returns whether there may be more
     /// to do.
     fn tidy(&self) -> Result<bool, StoreError> {
-        let mut open = self.lock();
-        let open = match open.as_mut() {
-            Some(open) if self.failure().is_none() => open,
+        let mut guard = self.lock();
+        let open_state = match guard.as_mut() {
+            Some(open_state) if self.failure().is_none() => open_state,
             _ => return Err(closed()),
         };
-        let cut = open.retention.history_cut(&open.catalog.db, &self.space).map_err(query::failed)?.map(Revision);
-        if cut.is_some() {
+        let compact_to =
+            open_state.retention.history_cut(&open_state.catalog.db, &self.space).map_err(query::failed)?.map(Revision);
+        if compact_to.is_some() {
             let _working = self.shared.health.machine.begin();
             // With no changes and revision 0, this only compacts the history.
-            open.apply(Vec::new(), Vec::new(), Revision(0), cut, self.history).map_err(query::failed)?;
+            open_state.apply(Vec::new(), Vec::new(), Revision(0), compact_to, self.history).map_err(query::failed)?;
         }
-        Ok(open.catalog.tidy(&self.shared.health) || cut.is_some())
+        Ok(open_state.catalog.tidy(&self.shared.health) || compact_to.is_some())
     }
 
     /// Whether no disk write is in progress.
@@ -308,23 +311,23 @@ impl Replica {
 
 impl Open {
     /// Does the work of `Replica::apply` in one SQLite transaction, and returns the events. It also trims the history
-    /// to about `history` changes.
+    /// to about `history_limit` changes.
     fn apply(
         &mut self,
         changes: Vec<Change>,
         audit_batches: Vec<AuditBatch>,
-        upto: Revision,
-        forget: Option<Revision>,
-        history: usize,
+        new_revision: Revision,
+        compact_to: Option<Revision>,
+        history_limit: usize,
     ) -> rusqlite::Result<Vec<Arc<Event>>> {
-        let Catalog { db, at, projection, .. } = &mut self.catalog;
+        let Catalog { db, at: position, projection, .. } = &mut self.catalog;
         let mut state = read_state(db)?;
-        let already_applied = Revision(state.revision);
+        let applied_revision = Revision(state.revision);
         let txn = db.transaction()?;
 
         // Record the changes and audit entries that are newer than the catalog.
         let mut events = Vec::with_capacity(changes.len());
-        for Change { revision, key, value } in changes.into_iter().filter(|change| change.revision > already_applied) {
+        for Change { revision, key, value } in changes.into_iter().filter(|change| change.revision > applied_revision) {
             let previous = query::get(&txn, &key)?;
             if value.is_none() && previous.is_none() {
                 continue;
@@ -334,20 +337,20 @@ impl Open {
             events.push(Arc::new(event));
         }
         for AuditBatch { revision, entries } in
-            audit_batches.into_iter().filter(|batch| batch.revision > already_applied)
+            audit_batches.into_iter().filter(|batch| batch.revision > applied_revision)
         {
             audit_log::append(&txn, revision.0, entries)?;
         }
         // Sort by revision and key, so that watchers see the same order as when they read the events from the history.
         events.sort_by(|a: &Arc<Event>, b| (a.revision, &a.key).cmp(&(b.revision, &b.key)));
-        state.revision = state.revision.max(upto.0);
+        state.revision = state.revision.max(new_revision.0);
 
         // Compact the history as far as the caller asks, and now and then to the limit on its length.
         self.untrimmed += events.len();
-        let mut compacted = forget.map_or(0, |forget| forget.0.min(state.revision));
+        let mut compacted = compact_to.map_or(0, |compact_to| compact_to.0.min(state.revision));
         if self.untrimmed >= TRIM_INTERVAL {
             self.untrimmed = 0;
-            compacted = compacted.max(oldest_kept(&txn, history)?.unwrap_or(0));
+            compacted = compacted.max(oldest_kept(&txn, history_limit)?.unwrap_or(0));
         }
         if compacted > state.compacted {
             txn.prepare_cached("DELETE FROM fv_history WHERE revision <= ?1")?.execute([signed(compacted)])?;
@@ -355,8 +358,8 @@ impl Open {
         }
         write_state(&txn, &state)?;
         txn.commit()?;
-        at.revision = state.revision;
-        at.compacted = state.compacted;
+        position.revision = state.revision;
+        position.compacted = state.compacted;
         self.catalog.after_commit();
         Ok(events)
     }
@@ -431,9 +434,9 @@ impl Filling {
             let txn = self.db.transaction().map_err(query::failed)?;
             txn.execute_batch(AUDIT_TABLE).map_err(query::failed)?;
             {
-                let mut all =
+                let mut select_batches =
                     txn.prepare("SELECT revision, entries FROM fv_filling ORDER BY revision").map_err(query::failed)?;
-                let mut rows = all.query([]).map_err(query::failed)?;
+                let mut rows = select_batches.query([]).map_err(query::failed)?;
                 while let Some(row) = rows.next().map_err(query::failed)? {
                     let revision = row.get(0).map(unsigned).map_err(query::failed)?;
                     let entries: Vec<u8> = row.get(1).map_err(query::failed)?;

@@ -152,22 +152,22 @@ impl Seeding {
             applied: Some(log_id),
             membership: StoredMembership::new(Some(log_id), single_voter),
         };
-        let catalog = |source| SeedError::Catalog { path: path.clone(), source };
-        write_state(&db, &position.encode()).map_err(catalog)?;
-        db.execute_batch("COMMIT").map_err(catalog)?;
+        let catalog_error = |source| SeedError::Catalog { path: path.clone(), source };
+        write_state(&db, &position.encode()).map_err(catalog_error)?;
+        db.execute_batch("COMMIT").map_err(catalog_error)?;
         // Checkpoint, because only the main file is synced.
-        db.query_row("PRAGMA wal_checkpoint(TRUNCATE)", [], |_| Ok(())).map_err(catalog)?;
+        db.query_row("PRAGMA wal_checkpoint(TRUNCATE)", [], |_| Ok(())).map_err(catalog_error)?;
         sync(&path)?;
 
         // Write the snapshot, the catalog's checksum and the log. The marker comes last, as it declares them complete.
-        let failed = |source| SeedError::Io { path: dir.clone(), source };
-        let snapshots = Snapshots::open(&dir, u64::MAX).map_err(failed)?;
-        snapshot::build(&db, &snapshots).map_err(failed)?;
-        db.close().map_err(|(_, source)| catalog(source))?;
-        shutdown_checksum::write_checksum(&path).map_err(failed)?;
+        let io_error = |source| SeedError::Io { path: dir.clone(), source };
+        let snapshots = Snapshots::open(&dir, u64::MAX).map_err(io_error)?;
+        snapshot::build(&db, &snapshots).map_err(io_error)?;
+        db.close().map_err(|(_, source)| catalog_error(source))?;
+        shutdown_checksum::write_checksum(&path).map_err(io_error)?;
         log::seed(&dir.join(LOG), &Vote { leader_id: leader, committed: true }, log_id)?;
         marker::write(&dir, node_id, &cluster_id)?;
-        marker::sync_dir(&dir).map_err(failed)
+        marker::sync_dir(&dir).map_err(io_error)
     }
 }
 

@@ -137,8 +137,8 @@ impl PeerServer {
 
         // Check for room. The snapshot is stored twice, as the retained snapshot and as the new catalog, but the old
         // snapshot's space becomes free.
-        let replaced = self.inner.space.volume().map_or(0, |volume| volume.snapshot.min(header.bytes));
-        if !self.inner.snapshots.has_space(header.bytes.saturating_mul(2) - replaced) {
+        let freed_bytes = self.inner.space.volume().map_or(0, |volume| volume.snapshot.min(header.bytes));
+        if !self.inner.snapshots.has_space(header.bytes.saturating_mul(2) - freed_bytes) {
             return Err(Status::resource_exhausted("this node's disk has no room for the snapshot"));
         }
 
@@ -161,8 +161,11 @@ impl PeerServer {
         if (bytes, crc32c) != (header.bytes, header.crc32c) {
             return Err(Status::data_loss("the snapshot was corrupted in transit: checksum mismatch"));
         }
-        let opened = file.reopen().map_err(disk)?;
-        Ok((vote, Snapshot { meta, snapshot: SnapshotFile { file: opened, bytes, crc32c, received: Some(file) } }))
+        let reopened_file = file.reopen().map_err(disk)?;
+        Ok((
+            vote,
+            Snapshot { meta, snapshot: SnapshotFile { file: reopened_file, bytes, crc32c, received: Some(file) } },
+        ))
     }
 }
 
@@ -213,8 +216,8 @@ impl PeerService for PeerServer {
     ) -> Result<Response<v1::PeerAppendResponse>, Status> {
         let raft = self.check_healthy(&request)?;
         let append = append_request_in(request.into_inner()).map_err(malformed)?;
-        let prev = append.prev_log_id;
-        let last = append.entries.last().map(|entry| entry.log_id).or(prev);
+        let prev_log_id = append.prev_log_id;
+        let last_log_id = append.entries.last().map(|entry| entry.log_id).or(prev_log_id);
         let answer = raft.append_entries(append).await.map_err(stopped)?;
         // Only heartbeats use this call. A heartbeat names the last entry that this node has acknowledged, so a
         // conflict means that this node has lost entries.
@@ -226,7 +229,7 @@ impl PeerService for PeerServer {
                 );
             });
         }
-        Ok(Response::new(append_result_out(answer.into_stream_result(prev, last))))
+        Ok(Response::new(append_result_out(answer.into_stream_result(prev_log_id, last_log_id))))
     }
 
     async fn vote(&self, request: Request<v1::PeerVoteRequest>) -> Result<Response<v1::PeerVoteResponse>, Status> {

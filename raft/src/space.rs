@@ -165,10 +165,13 @@ impl Space {
         let mut rooms: Vec<HubRoom> = self.room().map(|room| (None, room)).into_iter().collect();
         let mut state = self.state();
         // A peer's report is out of date by the catalog's growth since then.
-        let grown = self.0.catalog.load(Ordering::Relaxed).saturating_sub(state.catalog_at_report);
+        let grown_bytes = self.0.catalog.load(Ordering::Relaxed).saturating_sub(state.catalog_at_report);
         for (id, peer) in &state.peers {
             if let PeerSpace::Reported(room) = peer {
-                rooms.push((Some(*id), Room { bytes: room.bytes.saturating_sub(COPIES * signed(grown)), ..*room }));
+                rooms.push((
+                    Some(*id),
+                    Room { bytes: room.bytes.saturating_sub(COPIES * signed(grown_bytes)), ..*room },
+                ));
             }
         }
         let can_write = |(_, room): &HubRoom| room.free_bytes >= FULL_BYTES;

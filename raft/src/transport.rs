@@ -293,35 +293,35 @@ impl PeerNetwork {
     {
         // openraft applies its back-off when the next request is polled. Poll before connecting, or a refused
         // connection would skip the back-off and be retried thousands of times a second.
-        let Some(first) = input.next().await else { return Ok(Box::pin(futures::stream::empty())) };
+        let Some(first_request) = input.next().await else { return Ok(Box::pin(futures::stream::empty())) };
 
         // Open the stream, and count the requests that await a response.
-        let outstanding = Arc::new(AtomicUsize::new(0));
-        let sent = Arc::clone(&outstanding);
-        let requests = futures::stream::iter([first]).chain(input).map(move |request| {
-            sent.fetch_add(1, Ordering::Relaxed);
+        let outstanding_requests = Arc::new(AtomicUsize::new(0));
+        let request_counter = Arc::clone(&outstanding_requests);
+        let requests = futures::stream::iter([first_request]).chain(input).map(move |request| {
+            request_counter.fetch_add(1, Ordering::Relaxed);
             append_out(request)
         });
-        let opened = self.call("the opening of a log stream", STALLED, |mut client| {
+        let opening = self.call("the opening of a log stream", STALLED, |mut client| {
             let request = self.peers.request(self.id, requests);
             async move { client.append_stream(request).await }
         });
-        let responses = opened.await?;
+        let responses = opening.await?;
 
         // Yield each response. The state becomes `None` after an error or a refusal, which ends the stream.
         Ok(Box::pin(futures::stream::unfold(Some(responses), move |state| {
-            let outstanding = Arc::clone(&outstanding);
+            let outstanding_requests = Arc::clone(&outstanding_requests);
             async move {
                 let mut responses = state?;
                 let mut has_timed_out_once = false;
                 loop {
                     match tokio::time::timeout(STALLED, responses.message()).await {
                         Ok(Ok(Some(response))) => {
-                            outstanding.fetch_sub(1, Ordering::Relaxed);
+                            outstanding_requests.fetch_sub(1, Ordering::Relaxed);
                             return match append_in(response) {
                                 Ok(result) => {
-                                    let next = result.is_ok().then_some(responses);
-                                    Some((Ok(result), next))
+                                    let next_state = result.is_ok().then_some(responses);
+                                    Some((Ok(result), next_state))
                                 }
                                 Err(error) => Some((Err(shape(error)), None)),
                             };
@@ -330,7 +330,7 @@ impl PeerNetwork {
                         Ok(Err(status)) => return Some((Err(self.failed(&status)), None)),
                         // Silence is normal while no request is outstanding. Otherwise the second timeout in a row
                         // fails.
-                        Err(_) if outstanding.load(Ordering::Relaxed) == 0 => has_timed_out_once = false,
+                        Err(_) if outstanding_requests.load(Ordering::Relaxed) == 0 => has_timed_out_once = false,
                         Err(_) if !has_timed_out_once => has_timed_out_once = true,
                         Err(_) => {
                             self.peers.forget(self.id);
@@ -519,17 +519,17 @@ async fn read_parts(
     let mut at_start = true;
     loop {
         // The file moves to the blocking pool for each read, and comes back with the chunk.
-        let read = move || {
+        let read_chunk = move || {
             if at_start {
                 file.rewind()?;
             }
             let mut chunk = vec![0; SNAPSHOT_CHUNK];
-            let read = file.read(&mut chunk)?;
-            chunk.truncate(read);
+            let bytes_read = file.read(&mut chunk)?;
+            chunk.truncate(bytes_read);
             Ok::<_, std::io::Error>((file, chunk))
         };
         let chunk;
-        (file, chunk) = blocking(read).await??;
+        (file, chunk) = blocking(read_chunk).await??;
         at_start = false;
         if chunk.is_empty() || parts.send(part(Part::Chunk(Bytes::from(chunk)))).await.is_err() {
             return Ok(());

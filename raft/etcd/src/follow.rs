@@ -102,23 +102,23 @@ pub(crate) fn revision_decreased(from: Revision, to: Revision) -> StoreError {
 }
 
 /// Applies etcd's changes to the catalog until the watch fails or goes silent. The hub has caught up once it reaches
-/// `newest`.
+/// `newest_revision`.
 ///
 /// If etcd has compacted revisions that this hub missed, it resyncs the catalog and returns.
-async fn watch(inner: &Inner, current: &Current, source: &str, newest: Revision) -> Result<(), StoreError> {
-    let started = inner.replica.revision();
-    let (mut requests, mut answers) = Box::pin(begin(inner, current, started)).await?.split();
+async fn watch(inner: &Inner, connection: &Current, source: &str, newest_revision: Revision) -> Result<(), StoreError> {
+    let start_revision = inner.replica.revision();
+    let (mut requests, mut answers) = Box::pin(begin(inner, connection, start_revision)).await?.split();
     let mut feed = Feed { inner, pending: Vec::new() };
     let mut progress_wanted = inner.asked.subscribe();
     progress_wanted.mark_unchanged();
     let mut unanswered_since: Option<Instant> = Some(Instant::now());
     loop {
         // Announce once that the hub has caught up.
-        if inner.replica.revision() >= newest {
+        if inner.replica.revision() >= newest_revision {
             inner.caught_up.send_if_modified(|caught_up| !std::mem::replace(caught_up, true));
         }
-        let behind = !*inner.caught_up.borrow();
-        let silent_at = unanswered_since.map(|since| since + IDLE_TIMEOUT);
+        let is_behind = !*inner.caught_up.borrow();
+        let give_up_time = unanswered_since.map(|since| since + IDLE_TIMEOUT);
 
         // Wait for a response. Meanwhile request progress for readers, and give up if a request stays unanswered.
         let answer = tokio::select! {
@@ -132,25 +132,25 @@ async fn watch(inner: &Inner, current: &Current, source: &str, newest: Revision)
                 continue;
             }
             // Request progress here too: after a start there may be no reader to request it.
-            () = tokio::time::sleep(PROGRESS_INTERVAL), if behind => {
+            () = tokio::time::sleep(PROGRESS_INTERVAL), if is_behind => {
                 request_progress(&mut requests).await;
                 unanswered_since.get_or_insert_with(Instant::now);
                 continue;
             }
-            () = tokio::time::sleep_until(silent_at.unwrap_or_else(Instant::now)), if silent_at.is_some() => {
+            () = tokio::time::sleep_until(give_up_time.unwrap_or_else(Instant::now)), if give_up_time.is_some() => {
                 return Err(StoreError::unavailable("etcd is not reporting watch progress"));
             }
         };
 
         // Apply the response, unless it says that the watch cannot continue.
-        let lost = |error| StoreError::unavailable(format!("the watch failed: {}", status(error).message()));
-        let Some(answer) = answer.map_err(lost)? else { return Err(StoreError::unavailable("the watch ended")) };
+        let watch_error = |error| StoreError::unavailable(format!("the watch failed: {}", status(error).message()));
+        let Some(answer) = answer.map_err(watch_error)? else { return Err(StoreError::unavailable("the watch ended")) };
         unanswered_since = None;
         if answer.compact_revision() > 0 {
-            let missed = revision(answer.compact_revision());
+            let compacted_revision = revision(answer.compact_revision());
             tracing::warn!(
-                at = started.0,
-                begins = missed.0,
+                at = start_revision.0,
+                begins = compacted_revision.0,
                 "etcd has compacted revisions that this hub missed; resyncing"
             );
             return fill(inner, source).await;
@@ -197,15 +197,16 @@ impl Feed<'_> {
                 return Ok(());
             }
             // A progress notification: all events up to this revision have been delivered.
-            let upto = revision(header(answer.header())?.revision());
-            return self.inner.replica.apply(Vec::new(), Vec::new(), upto, None).await;
+            let delivered_revision = revision(header(answer.header())?.revision());
+            return self.inner.replica.apply(Vec::new(), Vec::new(), delivered_revision, None).await;
         }
         let mut events = std::mem::take(&mut self.pending);
         events.extend(answer.0.events.into_iter().map(Event));
         if answer.0.fragment {
-            let last = events.last().and_then(Event::kv).map_or(0, KeyValue::mod_revision);
-            let whole = events.partition_point(|event| event.kv().is_some_and(|kv| kv.mod_revision() < last));
-            self.pending = events.split_off(whole);
+            let last_revision = events.last().and_then(Event::kv).map_or(0, KeyValue::mod_revision);
+            let complete_count =
+                events.partition_point(|event| event.kv().is_some_and(|kv| kv.mod_revision() < last_revision));
+            self.pending = events.split_off(complete_count);
         }
         self.apply(&events).await
     }
@@ -218,30 +219,30 @@ impl Feed<'_> {
         let mut meta = old_meta.clone();
         let mut changes = Vec::with_capacity(events.len());
         let mut audit_batches = Vec::new();
-        let mut upto = Revision(0);
+        let mut last_revision = Revision(0);
         for event in events {
             let Some(kv) = event.kv() else { continue };
-            let at = revision(kv.mod_revision());
-            upto = upto.max(at);
-            let written = (event.event_type() == EventType::Put).then_some(kv);
+            let event_revision = revision(kv.mod_revision());
+            last_revision = last_revision.max(event_revision);
+            let written_kv = (event.event_type() == EventType::Put).then_some(kv);
             match inner.keys.read(kv.key())? {
                 Key::Data(key) => changes.push(Change {
-                    revision: at,
+                    revision: event_revision,
                     key: key.to_owned(),
-                    value: written.map(|kv| key_value(key, kv)),
+                    value: written_kv.map(|kv| key_value(key, kv)),
                 }),
                 Key::Audit => {
-                    if let Some(kv) = written {
-                        audit_batches.push(AuditBatch { revision: at, entries: decode_audit(kv.value())? });
+                    if let Some(kv) = written_kv {
+                        audit_batches.push(AuditBatch { revision: event_revision, entries: decode_audit(kv.value())? });
                     }
                 }
                 // Events up to `meta.at` were already included when the metadata was read.
-                other if at > meta.at => meta.change(&other, written),
+                other if event_revision > meta.at => meta.change(&other, written_kv),
                 _ => {}
             }
         }
         let newly_compacted = (meta.compacted > old_meta.compacted).then_some(meta.compacted);
-        inner.replica.apply(changes, audit_batches, upto, newly_compacted).await?;
+        inner.replica.apply(changes, audit_batches, last_revision, newly_compacted).await?;
         inner.meta.send_if_modified(|current| {
             let changed = *current != meta;
             *current = meta;
@@ -255,14 +256,15 @@ impl Feed<'_> {
 /// catalog's contents with them. `source` names the expected etcd cluster and prefix.
 async fn fill(inner: &Inner, source: &str) -> Result<(), StoreError> {
     let started = Instant::now();
-    let mut at = 0;
-    let mut count = 0;
+    let mut read_revision = 0;
+    let mut key_count = 0;
     let mut filling = inner.replica.fill().await?;
     for range in [inner.keys.all_data(), inner.keys.all_audit()] {
         let KeyRange { start: mut key, end: range_end } = range;
         let mut limit = PAGE;
         loop {
-            let options = GetOptions::new().with_range(range_end.clone()).with_limit(limit).with_revision(at);
+            let options =
+                GetOptions::new().with_range(range_end.clone()).with_limit(limit).with_revision(read_revision);
             let page = match inner.range(&key, &options).await {
                 // The page did not fit into a response, so ask for fewer keys.
                 Err(StoreError::TooLarge { .. }) if limit > 1 => {
@@ -272,14 +274,14 @@ async fn fill(inner: &Inner, source: &str) -> Result<(), StoreError> {
                 page => page?,
             };
             // The first page is read at the newest revision, and all later pages at that same one.
-            if at == 0 {
+            if read_revision == 0 {
                 let header = header(page.header())?;
                 if inner.source(header.cluster_id()) != source {
                     return Err(StoreError::unavailable("the etcd cluster was replaced during the read"));
                 }
-                at = header.revision();
+                read_revision = header.revision();
             }
-            count += page.kvs().len();
+            key_count += page.kvs().len();
             filling = put(inner, filling, page.kvs()).await?;
             match page.kvs().last() {
                 // Appending a zero byte gives the next possible key.
@@ -289,9 +291,14 @@ async fn fill(inner: &Inner, source: &str) -> Result<(), StoreError> {
         }
     }
     let filling = filling.order_audit(decode_audit).await?;
-    inner.replica.install(filling, source, revision(at)).await?;
+    inner.replica.install(filling, source, revision(read_revision)).await?;
     inner.caught_up.send_replace(true);
-    tracing::info!(count, revision = at, took = ?started.elapsed(), "filled the catalog from etcd");
+    tracing::info!(
+        count = key_count,
+        revision = read_revision,
+        took = ?started.elapsed(),
+        "filled the catalog from etcd"
+    );
     Ok(())
 }
 

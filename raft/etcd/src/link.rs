@@ -209,26 +209,26 @@ impl Link {
         F: Fn(Arc<Current>) -> Fut,
         Fut: Future<Output = Result<T, Error>>,
     {
-        let mut previous = None;
+        let mut previous_reason = None;
         loop {
             // Make one attempt, and classify its failure.
             let fault = match Box::pin(self.current(deadline)).await {
                 Err(fault) => fault,
-                Ok(current) => {
-                    let number = current.number;
-                    let until = match kind {
+                Ok(connection) => {
+                    let connection_number = connection.number;
+                    let attempt_deadline = match kind {
                         RequestKind::Read => deadline.min(Instant::now() + READ),
                         RequestKind::Write { .. } => deadline,
                     };
-                    let fault = match timeout_at(until, Box::pin(call(current))).await {
-                        Ok(Ok(done)) => return Ok(done),
+                    let fault = match timeout_at(attempt_deadline, Box::pin(call(connection))).await {
+                        Ok(Ok(response)) => return Ok(response),
                         Ok(Err(error)) => fault(&status(error), kind),
                         Err(_) => Fault::Unknown("etcd did not answer in time".to_owned()),
                     };
                     // After a rejected token, reconnect to the same member. After other faults, try the next one.
                     match &fault {
-                        Fault::NotDone(_) | Fault::Unknown(_) => self.leave(number, true),
-                        Fault::Token(_) => self.leave(number, false),
+                        Fault::NotDone(_) | Fault::Unknown(_) => self.leave(connection_number, true),
+                        Fault::Token(_) => self.leave(connection_number, false),
                         Fault::Refused(_) => {}
                     }
                     fault
@@ -245,13 +245,13 @@ impl Link {
             };
             if Instant::now() + PAUSE > deadline {
                 // If the deadline cut the last attempt short, the error of the previous attempt is more informative.
-                let reason = match previous {
-                    Some(previous) if Instant::now() >= deadline => previous,
+                let reason = match previous_reason {
+                    Some(previous_reason) if Instant::now() >= deadline => previous_reason,
                     _ => reason,
                 };
                 return Err(StoreError::unavailable(format!("etcd: {reason}")));
             }
-            previous = Some(reason);
+            previous_reason = Some(reason);
             tokio::time::sleep(PAUSE).await;
         }
     }
@@ -279,27 +279,27 @@ fn channel(target: &Target, tls: Option<Arc<ClientConfig>>) -> Result<Channel, t
     let host = target.host.clone();
     let port = target.port;
     // The connector can take the host only once, so any attempt to reconnect fails.
-    let mut unused = Some(host);
-    let mut host_once = move || unused.take().ok_or_else(|| std::io::Error::other("the connection was closed"));
+    let mut unused_host = Some(host);
+    let mut take_host = move || unused_host.take().ok_or_else(|| std::io::Error::other("the connection was closed"));
 
     // Connect over plain TCP, or else with a TLS handshake on top.
     let tls = if target.tls { tls } else { None };
     let Some(tls) = tls else {
         return Ok(endpoint.connect_with_connector_lazy(tower::service_fn(move |_| {
-            let host = host_once();
+            let host = take_host();
             async move { with_connect_timeout(connect(&host?, port)).await.map(TokioIo::new) }
         })));
     };
     Ok(endpoint.connect_with_connector_lazy(tower::service_fn(move |_| {
-        let host = host_once();
+        let host = take_host();
         let tls = Arc::clone(&tls);
         async move {
             let host = host?;
-            let secured = async {
+            let tls_connection = async {
                 let name = ServerName::try_from(host.clone()).map_err(std::io::Error::other)?;
                 TlsConnector::from(tls).connect(name, connect(&host, port).await?).await
             };
-            with_connect_timeout(secured).await.map(TokioIo::new)
+            with_connect_timeout(tls_connection).await.map(TokioIo::new)
         }
     })))
 }

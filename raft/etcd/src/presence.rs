@@ -85,10 +85,10 @@ async fn keep_lease_alive(
             () = cancel.cancelled() => return Ok(()),
             changed = meta.changed() => if changed.is_err() { return Ok(()) },
             _ = tick.tick() => {
-                let asked_at = Instant::now();
+                let renewal_start = Instant::now();
                 // Do not wait past the lease's expiry, or this hub would stay leader without one.
-                match keep_alive(inner, lease, (asked_at + KEEP_ALIVE_TIMEOUT).min(*good_until)).await {
-                    Ok(true) => *good_until = asked_at + LEASE - MARGIN,
+                match keep_alive(inner, lease, (renewal_start + KEEP_ALIVE_TIMEOUT).min(*good_until)).await {
+                    Ok(true) => *good_until = renewal_start + LEASE - MARGIN,
                     Ok(false) => return Err(StoreError::unavailable("the etcd lease has expired")),
                     Err(error) if Instant::now() >= *good_until => return Err(error),
                     Err(error) => tracing::debug!(%error, "lease keep-alive was not confirmed"),

@@ -107,11 +107,11 @@ impl Settings {
 
     /// Builds the TLS configuration from the certificate files. `None` if no CA is set.
     pub(crate) fn tls(&self) -> Result<Option<Arc<ClientConfig>>, SettingsError> {
-        let Some(ca) = &self.ca else { return Ok(None) };
+        let Some(ca_path) = &self.ca else { return Ok(None) };
         let mut roots = RootCertStore::empty();
-        for certificate in certificates(ca)? {
-            let wrong = |source| SettingsError::Certificate { path: ca.clone(), source };
-            roots.add(certificate).map_err(wrong)?;
+        for certificate in certificates(ca_path)? {
+            let certificate_error = |source| SettingsError::Certificate { path: ca_path.clone(), source };
+            roots.add(certificate).map_err(certificate_error)?;
         }
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let builder = ClientConfig::builder_with_provider(provider)
@@ -120,11 +120,11 @@ impl Settings {
             .with_root_certificates(roots);
         let mut config = match &self.identity {
             None => builder.with_no_client_auth(),
-            Some((cert, key)) => {
-                let pem = |source| SettingsError::Pem { path: key.clone(), source };
-                let key = PrivateKeyDer::from_pem_file(key).map_err(pem)?;
-                let wrong = |source| SettingsError::Certificate { path: cert.clone(), source };
-                builder.with_client_auth_cert(certificates(cert)?, key).map_err(wrong)?
+            Some((cert_path, key_path)) => {
+                let pem_error = |source| SettingsError::Pem { path: key_path.clone(), source };
+                let private_key = PrivateKeyDer::from_pem_file(key_path).map_err(pem_error)?;
+                let certificate_error = |source| SettingsError::Certificate { path: cert_path.clone(), source };
+                builder.with_client_auth_cert(certificates(cert_path)?, private_key).map_err(certificate_error)?
             }
         };
         config.alpn_protocols = vec![b"h2".to_vec()];

@@ -175,21 +175,22 @@ impl EtcdStore {
     }
 
     /// Transfers leadership to another hub, if there is one. Returns whether it finished in time or was unnecessary.
-    pub async fn hand_over(&self, within: Duration) -> bool {
+    pub async fn hand_over(&self, time_limit: Duration) -> bool {
         let inner = &self.inner;
-        let alone = inner.meta.borrow().hubs.keys().all(|id| *id == inner.id);
-        let Some(own_leadership) = inner.meta.borrow().leader.filter(|leader| leader.id == inner.id && !alone) else {
+        let is_only_hub = inner.meta.borrow().hubs.keys().all(|id| *id == inner.id);
+        let Some(own_leadership) = inner.meta.borrow().leader.filter(|leader| leader.id == inner.id && !is_only_hub)
+        else {
             return true;
         };
         // The other hubs campaign when the leader key disappears. This hub does not campaign until the time is up.
-        let until = Instant::now() + within;
-        inner.yields_until.send_replace(Some(until));
+        let deadline = Instant::now() + time_limit;
+        inner.yields_until.send_replace(Some(deadline));
         let key = inner.keys.meta("leader");
         let request = Write::new(vec![unchanged(key.clone(), own_leadership.created)], vec![delete(key)]);
         let mut meta = inner.meta.subscribe();
         let other_leader = meta.wait_for(|meta| meta.leader.is_some_and(|leader| leader.id != inner.id));
-        let has_successor = match inner.write(request, until).await {
-            Ok(_) => matches!(tokio::time::timeout_at(until, other_leader).await, Ok(Ok(_))),
+        let has_successor = match inner.write(request, deadline).await {
+            Ok(_) => matches!(tokio::time::timeout_at(deadline, other_leader).await, Ok(Ok(_))),
             Err(_) => false,
         };
         inner.yields_until.send_replace(None);
@@ -223,20 +224,20 @@ impl EtcdStore {
     }
 }
 
-/// Checks that the key prefix belongs to this fleet. If the prefix is unused and this is the fleet's `first` hub,
+/// Checks that the key prefix belongs to this fleet. If the prefix is unused and this is the fleet's first hub,
 /// claims it for the fleet.
-async fn claim(inner: &Inner, first: bool) -> Result<(), OpenError> {
+async fn claim(inner: &Inner, is_first_hub: bool) -> Result<(), OpenError> {
     let key = inner.keys.meta("fleet");
     let prefix = inner.keys.prefix().to_owned();
     loop {
-        let found = inner.range(&key, &GetOptions::new()).await?;
-        match found.kvs().first() {
+        let response = inner.range(&key, &GetOptions::new()).await?;
+        match response.kvs().first() {
             Some(kv) if kv.value() == inner.fleet.as_bytes() => return Ok(()),
             Some(kv) => {
-                let found = String::from_utf8_lossy(kv.value()).into_owned();
-                return Err(OpenError::Foreign { prefix, own: inner.fleet.clone(), found });
+                let other_fleet = String::from_utf8_lossy(kv.value()).into_owned();
+                return Err(OpenError::Foreign { prefix, own: inner.fleet.clone(), found: other_fleet });
             }
-            None if !first => return Err(OpenError::Missing { prefix }),
+            None if !is_first_hub => return Err(OpenError::Missing { prefix }),
             None => {}
         }
         let request = Write::new(vec![absent(key.clone())], vec![put(key.clone(), inner.fleet.clone(), 0)]);
@@ -249,20 +250,20 @@ async fn claim(inner: &Inner, first: bool) -> Result<(), OpenError> {
 }
 
 impl EtcdStore {
-    /// Builds the conflict for a transaction that etcd refused at revision `at`. It names the first key whose
+    /// Builds the conflict for a transaction that etcd refused at `refused_revision`. It names the first key whose
     /// comparison failed, with the key's value at that revision.
-    async fn conflict(&self, txn: &Txn, answer: &TxnResponse, at: i64) -> Result<TxnOutcome, StoreError> {
-        let Some(failed) = first_failed(&txn.compares, &answer.op_responses()) else {
+    async fn conflict(&self, txn: &Txn, answer: &TxnResponse, refused_revision: i64) -> Result<TxnOutcome, StoreError> {
+        let Some(failed_compare) = first_failed(&txn.compares, &answer.op_responses()) else {
             return Err(StoreError::unavailable("etcd refused a transaction although its comparisons are satisfied"));
         };
-        let key = failed.key().to_owned();
-        let stored = self.inner.keys.data(&key);
-        let found = match self.inner.range(&stored, &GetOptions::new().with_revision(at)).await {
+        let key = failed_compare.key().to_owned();
+        let etcd_key = self.inner.keys.data(&key);
+        let response = match self.inner.range(&etcd_key, &GetOptions::new().with_revision(refused_revision)).await {
             // The revision has been compacted in the meantime, so read the current value from etcd.
-            Err(StoreError::Compacted { .. }) => self.inner.range(&stored, &GetOptions::new()).await?,
-            found => found?,
+            Err(StoreError::Compacted { .. }) => self.inner.range(&etcd_key, &GetOptions::new()).await?,
+            response => response?,
         };
-        let current = found.kvs().first().map(|kv| key_value(&key, kv));
+        let current = response.kvs().first().map(|kv| key_value(&key, kv));
         Ok(TxnOutcome::Conflict { key, current })
     }
 }
@@ -324,19 +325,19 @@ impl Store for EtcdStore {
     async fn compact(&self, up_to: Revision) -> Result<(), StoreError> {
         let key = self.inner.keys.meta("compacted");
         loop {
-            let found = self.inner.range(&key, &GetOptions::new()).await?;
-            let newest = revision(header(found.header())?.revision());
+            let response = self.inner.range(&key, &GetOptions::new()).await?;
+            let newest = revision(header(response.header())?.revision());
             if up_to > newest {
                 return Err(StoreError::FutureRevision { asked: up_to, newest });
             }
             // Raise the stored compaction point unless it is high enough, and retry if another hub has changed it.
-            let old = found.kvs().first();
-            if old.and_then(|kv| number(kv.value())).is_some_and(|old| old >= up_to.0) {
+            let stored_point = response.kvs().first();
+            if stored_point.and_then(|kv| number(kv.value())).is_some_and(|point| point >= up_to.0) {
                 return Ok(());
             }
-            let written = old.map_or(Revision(0), |kv| revision(kv.mod_revision()));
+            let mod_revision = stored_point.map_or(Revision(0), |kv| revision(kv.mod_revision()));
             let request =
-                Write::new(vec![unchanged(key.clone(), written)], vec![put(key.clone(), up_to.0.to_string(), 0)]);
+                Write::new(vec![unchanged(key.clone(), mod_revision)], vec![put(key.clone(), up_to.0.to_string(), 0)]);
             if self.inner.write(request, self.inner.deadline()).await?.succeeded() {
                 return Ok(());
             }

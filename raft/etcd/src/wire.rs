@@ -134,42 +134,42 @@ impl Keys {
     /// comparison fails, the response has the mod revision of each compared key.
     pub fn txn(&self, txn: &Txn, number: u128) -> Write {
         // Translate the comparisons. On failure, etcd reads each compared key, which shows the one that failed.
-        let mut compare = Vec::with_capacity(txn.compares.len());
-        let mut failure = Vec::with_capacity(txn.compares.len());
+        let mut compares = Vec::with_capacity(txn.compares.len());
+        let mut failure_reads = Vec::with_capacity(txn.compares.len());
         for condition in &txn.compares {
             let key = self.data(condition.key());
             match condition {
-                Compare::Absent { .. } => compare.push(absent(key.clone())),
+                Compare::Absent { .. } => compares.push(absent(key.clone())),
                 Compare::UnchangedSince { revision, .. } => {
-                    compare.push(unchanged(key.clone(), *revision));
+                    compares.push(unchanged(key.clone(), *revision));
                     if revision.0 == 0 {
                         // etcd gives a missing key the mod revision 0, so require separately that the key exists.
-                        compare.push(present(key.clone()));
+                        compares.push(present(key.clone()));
                     }
                 }
             }
-            failure.push(keys_only(key));
+            failure_reads.push(keys_only(key));
         }
 
         // Translate the writes, and add one for the audit entries.
-        let mut success: Vec<_> = txn.ops.iter().map(|op| self.op(op)).collect();
-        let size = |op: &Op| match op {
+        let mut success_ops: Vec<_> = txn.ops.iter().map(|op| self.op(op)).collect();
+        let op_bytes = |op: &Op| match op {
             Op::Put { key, value } => self.data.len() + key.len() + value.len(),
             Op::Delete { key } => self.data.len() + key.len(),
         };
-        let mut bytes = txn.ops.iter().map(size).sum();
+        let mut bytes = txn.ops.iter().map(op_bytes).sum();
         if !txn.audit.is_empty() {
             let key = format!("{}audit/{number:032x}", self.prefix);
             let entries = encode_audit(txn.audit.clone());
             bytes += key.len() + entries.len();
-            success.push(put(key.into(), entries, 0));
+            success_ops.push(put(key.into(), entries, 0));
         }
-        if success.is_empty() {
+        if success_ops.is_empty() {
             // Without a read in the transaction, etcd would answer from this member's local state.
-            success.push(keys_only(self.meta("fleet")));
+            success_ops.push(keys_only(self.meta("fleet")));
         }
-        let write = Write::new(compare, success);
-        Write { txn: write.txn.or_else(failure), ops: write.ops, bytes }
+        let write = Write::new(compares, success_ops);
+        Write { txn: write.txn.or_else(failure_reads), ops: write.ops, bytes }
     }
 
     fn op(&self, op: &Op) -> TxnOp {

@@ -67,16 +67,16 @@ impl<T> Histogram<T> {
         self.counts.iter().fold(0, |sum, count| sum.saturating_add(*count))
     }
 
-    /// The lower bound of the bucket containing the quantile `part` (0 to 1); 0 if empty.
+    /// The lower bound of the bucket containing `quantile` (0 to 1); 0 if empty.
     #[allow(clippy::cast_precision_loss, clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "a figure")]
-    pub fn percentile(&self, part: f64) -> u64 {
-        let wanted = (self.total() as f64 * part).ceil().max(1.0) as u64;
-        let mut passed = 0_u64;
-        let found = self.counts.iter().position(|count| {
-            passed = passed.saturating_add(*count);
-            passed >= wanted
+    pub fn percentile(&self, quantile: f64) -> u64 {
+        let target_rank = (self.total() as f64 * quantile).ceil().max(1.0) as u64;
+        let mut samples_so_far = 0_u64;
+        let bucket_index = self.counts.iter().position(|count| {
+            samples_so_far = samples_so_far.saturating_add(*count);
+            samples_so_far >= target_rank
         });
-        found.map_or(0, lower_bound)
+        bucket_index.map_or(0, lower_bound)
     }
 
     /// The common percentiles.

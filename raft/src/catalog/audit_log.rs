@@ -105,22 +105,22 @@ fn insert(db: &Connection, record: &Record) -> rusqlite::Result<Head> {
 
 /// Deletes the oldest audit records that exceed the age or count limit, at most twice [`PRUNE_INTERVAL`] of them.
 /// Returns the sequence number and hash of the last one deleted, if any.
-fn prune(db: &Connection, newest: u64, now: Timestamp) -> rusqlite::Result<Option<Head>> {
-    let last_over_limit = newest.saturating_sub(MAX_RECORDS);
-    let oldest_kept = now.checked_sub(SignedDuration::from_secs(MAX_AGE_SECONDS)).unwrap_or(Timestamp::MIN);
+fn prune(db: &Connection, newest_sequence: u64, now: Timestamp) -> rusqlite::Result<Option<Head>> {
+    let last_over_limit = newest_sequence.saturating_sub(MAX_RECORDS);
+    let oldest_kept_time = now.checked_sub(SignedDuration::from_secs(MAX_AGE_SECONDS)).unwrap_or(Timestamp::MIN);
     let mut last_pruned = None;
     {
-        let mut oldest =
+        let mut select_oldest =
             db.prepare_cached("SELECT sequence, time, hash FROM fv_row_audit ORDER BY sequence LIMIT ?1")?;
-        let mut rows = oldest.query([signed(PRUNE_INTERVAL * 2)])?;
+        let mut rows = select_oldest.query([signed(PRUNE_INTERVAL * 2)])?;
         while let Some(row) = rows.next()? {
             let sequence: i64 = row.get(0)?;
             let time: String = row.get(1)?;
             let sequence = unsigned(sequence);
-            let is_old = time.parse::<Timestamp>().is_ok_and(|time| time < oldest_kept);
+            let is_old = time.parse::<Timestamp>().is_ok_and(|time| time < oldest_kept_time);
             let has_expired = is_old || sequence <= last_over_limit;
             // Always keep the newest record, from which the chain continues.
-            if sequence == newest || !has_expired {
+            if sequence == newest_sequence || !has_expired {
                 break;
             }
             last_pruned = Some(Head { sequence, hash: hash(row, 2)? });

@@ -66,12 +66,14 @@ impl PageSums {
         let pages_per_reader = sums.len().div_ceil(READERS).max(SMALLEST_RANGE);
         let mut ranges = sums.chunks_mut(pages_per_reader).enumerate();
         // This thread reads the first range itself, so a small file needs no other thread.
-        let first = ranges.next();
+        let first_range = ranges.next();
         std::thread::scope(|scope| {
             let readers: Vec<_> = ranges
-                .map(|(number, part)| scope.spawn(move || read_sums(file, number * pages_per_reader, part)))
+                .map(|(range_index, range_sums)| {
+                    scope.spawn(move || read_sums(file, range_index * pages_per_reader, range_sums))
+                })
                 .collect();
-            first.map_or(Ok(()), |(_, part)| read_sums(file, 0, part))?;
+            first_range.map_or(Ok(()), |(_, range_sums)| read_sums(file, 0, range_sums))?;
             readers.into_iter().try_for_each(|reader| {
                 reader.join().unwrap_or_else(|_| Err(io::Error::other("a reader of the catalog panicked")))
             })

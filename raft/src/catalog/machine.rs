@@ -153,13 +153,13 @@ impl Catalog {
         // Converting an old file to incremental vacuuming rewrites it, which makes the known checksums obsolete.
         let sums = if vacuum::convert(&path) { None } else { sums };
         let db = schema::open_without_checkpoints(&path, projection).map_err(open_error)?;
-        let at = Position::decode(read_state(&db).map_err(open_error)?)?;
+        let position = Position::decode(read_state(&db).map_err(open_error)?)?;
         space.set_catalog_bytes(vacuum::total_bytes(&db).map_err(open_error)?);
         let checkpoints = Checkpoints::start(&db, &path, sums, space.clone())
             .map_err(|source| MachineError::Dir { dir: dir.to_owned(), source })?;
-        seen!(CatalogOpened { applied: at.applied.map(Into::into), revision: at.revision });
+        seen!(CatalogOpened { applied: position.applied.map(Into::into), revision: position.revision });
         let space = space.clone();
-        Ok(Self { db, path, generation, projection, at, closed: false, checkpoints, space, tidied_at: 0 })
+        Ok(Self { db, path, generation, projection, at: position, closed: false, checkpoints, space, tidied_at: 0 })
     }
 
     /// Makes the last checkpoint and writes the shutdown checksum, so that the catalog can be reused, even by an
@@ -226,7 +226,7 @@ impl Catalog {
     /// result to a running simulation, which compares the replicas.
     pub fn apply(&mut self, entries: &[Entry]) -> rusqlite::Result<(Vec<Applied>, Vec<Arc<Event>>)> {
         // Work on a copy of the position, so that a failed transaction leaves it unchanged.
-        let mut at = self.at.clone();
+        let mut position = self.at.clone();
         let mut results = Vec::with_capacity(entries.len());
         let mut events = Vec::new();
         #[cfg(debug_assertions)]
@@ -235,8 +235,8 @@ impl Catalog {
         if injected_bug!(AppliedApart)
             && let Some(last) = entries.last()
         {
-            let early = Position { applied: Some(last.log_id), ..at.clone() };
-            write_state(&self.db, &early.encode())?;
+            let early_position = Position { applied: Some(last.log_id), ..position.clone() };
+            write_state(&self.db, &early_position.encode())?;
         }
 
         // Apply all entries and store the new position in one transaction.
@@ -246,22 +246,22 @@ impl Catalog {
             results.push(match &entry.payload {
                 EntryPayload::Blank => Applied::Nothing,
                 EntryPayload::Membership(membership) => {
-                    at.membership = StoredMembership::new(Some(entry.log_id), membership.clone());
+                    position.membership = StoredMembership::new(Some(entry.log_id), membership.clone());
                     Applied::Nothing
                 }
                 EntryPayload::Normal(command) => {
-                    apply_command(&txn, self.projection, &mut at, command.0.clone(), &mut events)?
+                    apply_command(&txn, self.projection, &mut position, command.0.clone(), &mut events)?
                 }
             });
-            at.applied = Some(entry.log_id);
+            position.applied = Some(entry.log_id);
             #[cfg(debug_assertions)]
             if fluvial_runtime::simulation::running() {
-                digests.push((at.revision, outcome_digest(results.last(), &events[_events_before..])));
+                digests.push((position.revision, outcome_digest(results.last(), &events[_events_before..])));
             }
         }
-        write_state(&txn, &at.encode())?;
+        write_state(&txn, &position.encode())?;
         txn.commit()?;
-        self.at = at;
+        self.at = position;
         self.after_commit();
         #[cfg(debug_assertions)]
         for (entry, (revision, digest)) in entries.iter().zip(digests) {
@@ -397,8 +397,8 @@ pub fn record(db: &Connection, projection: Projection, event: &Event) -> rusqlit
         previous.as_ref().map(|kv| signed(kv.create_revision.0)),
         previous.as_ref().map(|kv| signed(kv.mod_revision.0)),
     ])?;
-    let old = previous.as_ref().map(|kv| kv.value.as_slice());
-    replace_rows(db, projection, key, old, value.as_ref().map(|kv| kv.value.as_slice()))?;
+    let old_value = previous.as_ref().map(|kv| kv.value.as_slice());
+    replace_rows(db, projection, key, old_value, value.as_ref().map(|kv| kv.value.as_slice()))?;
     match value {
         None => {
             db.prepare_cached("DELETE FROM fv_objects WHERE key = ?1")?.execute([key.as_bytes()])?;
@@ -481,16 +481,16 @@ impl StateMachine {
         file.as_file().sync_all()?;
         file.persist(dir.join(file_name(generation))).map_err(|error| error.error)?;
         crate::marker::sync_dir(&dir)?;
-        let new = catalog.successor(&dir).map_err(io::Error::other)?;
-        if new.at.applied != meta.last_log_id {
+        let new_catalog = catalog.successor(&dir).map_err(io::Error::other)?;
+        if new_catalog.at.applied != meta.last_log_id {
             return Err(io::Error::other(format!(
                 "the snapshot holds the state at {:?} but is announced as {:?}",
-                new.at.applied, meta.last_log_id
+                new_catalog.at.applied, meta.last_log_id
             )));
         }
 
         // Switch to the new catalog and tell the readers. A simulation can inject the bug of not telling them.
-        *catalog = new;
+        *catalog = new_catalog;
         seen!(Installed { at: catalog.at.applied.map(Into::into), revision: catalog.at.revision });
         if injected_bug!(InstallUnannounced) {
             return Ok(());

@@ -64,35 +64,43 @@ pub fn list(db: &mut Connection, request: &ListRequest) -> Result<Listing, Store
     // The revision must lie within the kept history.
     let txn = db.transaction().map_err(failed)?;
     let state = read_state(&txn).map_err(failed)?;
-    let at = revision.map_or(state.revision, |revision| revision.0);
-    if at > state.revision {
-        return Err(StoreError::FutureRevision { asked: Revision(at), newest: Revision(state.revision) });
+    let list_revision = revision.map_or(state.revision, |revision| revision.0);
+    if list_revision > state.revision {
+        return Err(StoreError::FutureRevision { asked: Revision(list_revision), newest: Revision(state.revision) });
     }
-    if at < state.compacted {
+    if list_revision < state.compacted {
         return Err(StoreError::Compacted { oldest: Revision(state.compacted) });
     }
-    let since = if at == state.revision { Since::Nothing } else { changes_since(&txn, at).map_err(failed)? };
+    let later_changes = if list_revision == state.revision {
+        Since::Nothing
+    } else {
+        changes_since(&txn, list_revision).map_err(failed)?
+    };
     let limit = limit.unwrap_or(usize::MAX >> 1);
 
     // Read the page. It starts just after the key `after`, or else at the prefix itself.
     let after = after.as_ref().filter(|after| *after >= prefix);
-    let lower = after.unwrap_or(prefix);
-    let upper = prefix_end(prefix);
+    let lower_bound = after.unwrap_or(prefix);
+    let upper_bound = prefix_end(prefix);
     let lower_operator = if after.is_some() { ">" } else { ">=" };
-    let upper_condition = if upper.is_some() { "key < ?2" } else { "?2 IS NULL" };
+    let upper_condition = if upper_bound.is_some() { "key < ?2" } else { "?2 IS NULL" };
     let max_bytes = request.max_bytes.unwrap_or(usize::MAX);
-    let sql = rows_sql(since, lower_operator, upper_condition);
-    let (rows, more) = read_rows(&txn, &sql, lower, upper.as_deref(), at, limit, max_bytes).map_err(failed)?;
+    let sql = rows_sql(later_changes, lower_operator, upper_condition);
+    let (rows, has_more) =
+        read_rows(&txn, &sql, lower_bound, upper_bound.as_deref(), list_revision, limit, max_bytes).map_err(failed)?;
 
     // If asked, count the keys that follow the page. An empty page that has more after it reports 1.
-    let remaining = match rows.last() {
-        _ if !counts_remaining => None,
-        Some(last) if more => {
-            Some(count(&txn, since, upper_condition, &last.key, upper.as_deref(), at).map_err(failed)?)
-        }
-        _ => Some(u64::from(more)),
+    let remaining = if !counts_remaining {
+        None
+    } else if has_more && let Some(last) = rows.last() {
+        Some(
+            count(&txn, later_changes, upper_condition, &last.key, upper_bound.as_deref(), list_revision)
+                .map_err(failed)?,
+        )
+    } else {
+        Some(u64::from(has_more))
     };
-    Ok(Listing { items: rows, revision: Revision(at), more, remaining })
+    Ok(Listing { items: rows, revision: Revision(list_revision), more: has_more, remaining })
 }
 
 /// How many changes followed the listed revision.
@@ -137,20 +145,20 @@ fn rows_sql(since: Since, lower_operator: &str, upper_condition: &str) -> String
     )
 }
 
-/// Runs a query from `rows_sql` for the keys from `lower` to `upper` at revision `at`. Returns a page that ends once it
+/// Runs a query from `rows_sql` for the keys from `lower` to `upper` at `revision`. Returns a page that ends once it
 /// has `limit` rows or `max_bytes` bytes, and whether more rows follow.
 fn read_rows(
     db: &Connection,
     sql: &str,
     lower: &str,
     upper: Option<&[u8]>,
-    at: u64,
+    revision: u64,
     limit: usize,
     max_bytes: usize,
 ) -> rusqlite::Result<(Vec<KeyValue>, bool)> {
-    let with_next = i64::try_from(limit.saturating_add(1)).unwrap_or(i64::MAX);
+    let limit_plus_one = i64::try_from(limit.saturating_add(1)).unwrap_or(i64::MAX);
     let mut statement = db.prepare_cached(sql)?;
-    let mut rows = statement.query(params![lower.as_bytes(), upper, signed(at), with_next])?;
+    let mut rows = statement.query(params![lower.as_bytes(), upper, signed(revision), limit_plus_one])?;
     let mut items = Vec::new();
     let mut bytes = 0;
     while let Some(row) = rows.next()? {
@@ -206,16 +214,16 @@ pub fn events(db: &mut Connection, prefix: &str, after: Revision) -> Result<(Vec
     if after.0 < state.compacted {
         return Err(StoreError::Compacted { oldest: Revision(state.compacted) });
     }
-    let mut upto = Revision(state.revision);
+    let mut complete_revision = Revision(state.revision);
     let changes = match changes_if_few(&txn, prefix, after).map_err(failed)? {
         Some(changes) => changes,
         None => {
             let sql = "SELECT revision, key FROM fv_history WHERE revision > ?1 ORDER BY revision, key LIMIT ?2";
-            let page = i64::try_from(HISTORY_PAGE).unwrap_or(i64::MAX);
-            let changes = read_changes(&txn, sql, params![signed(after.0), page]).map_err(failed)?;
+            let page_size = i64::try_from(HISTORY_PAGE).unwrap_or(i64::MAX);
+            let changes = read_changes(&txn, sql, params![signed(after.0), page_size]).map_err(failed)?;
             // The last revision of a full page may be incomplete, so leave that for the next page.
-            if let Some((last, _)) = changes.get(HISTORY_PAGE - 1) {
-                upto = Revision(last.0 - 1);
+            if let Some((last_revision, _)) = changes.get(HISTORY_PAGE - 1) {
+                complete_revision = Revision(last_revision.0 - 1);
             }
             changes
         }
@@ -224,7 +232,9 @@ pub fn events(db: &mut Connection, prefix: &str, after: Revision) -> Result<(Vec
     // Load the events, and stop at the end of a revision once the page is large enough.
     let mut events: Vec<Arc<Event>> = Vec::new();
     let mut bytes = 0;
-    for (revision, key) in changes.into_iter().filter(|(revision, key)| *revision <= upto && key.starts_with(prefix)) {
+    for (revision, key) in
+        changes.into_iter().filter(|(revision, key)| *revision <= complete_revision && key.starts_with(prefix))
+    {
         if bytes >= PAGE_BYTES && events.last().is_some_and(|last| last.revision != revision) {
             return Ok((events, Revision(revision.0 - 1)));
         }
@@ -232,7 +242,7 @@ pub fn events(db: &mut Connection, prefix: &str, after: Revision) -> Result<(Vec
         bytes += event_bytes(&event);
         events.push(Arc::new(event));
     }
-    Ok((events, upto))
+    Ok((events, complete_revision))
 }
 
 /// Estimates the bytes of memory that an event takes: its keys and values, plus a fixed overhead.
@@ -266,11 +276,11 @@ fn read_changes(db: &Connection, sql: &str, bounds: &[&dyn ToSql]) -> rusqlite::
 
 /// Reconstructs the event of the change to `key` at `revision` from the history, which stores only previous values.
 fn read_event(db: &Connection, revision: Revision, key: String) -> rusqlite::Result<Event> {
-    let change = (key.as_bytes(), signed(revision.0));
-    let mut history = db.prepare_cached(
+    let key_and_revision = (key.as_bytes(), signed(revision.0));
+    let mut select_change = db.prepare_cached(
         "SELECT key, previous, previous_create, previous_mod, deleted FROM fv_history WHERE key = ?1 AND revision = ?2",
     )?;
-    let (previous, is_deleted) = history.query_row(change, |row| {
+    let (previous, is_deleted) = select_change.query_row(key_and_revision, |row| {
         let existed = row.get_ref(1)? != ValueRef::Null;
         Ok((existed.then(|| kv(row)).transpose()?, row.get::<_, bool>(4)?))
     })?;
@@ -278,15 +288,15 @@ fn read_event(db: &Connection, revision: Revision, key: String) -> rusqlite::Res
         return Ok(Event { revision, key, value: None, previous });
     }
     // The written value is the next change's previous value, or else the current value.
-    let mut later = db.prepare_cached(
+    let mut select_next_change = db.prepare_cached(
         "SELECT key, previous, previous_create, ?2 FROM fv_history WHERE key = ?1 AND revision > ?2
          ORDER BY revision LIMIT 1",
     )?;
-    let value = match later.query_row(change, kv).optional()? {
-        Some(written) => written,
+    let value = match select_next_change.query_row(key_and_revision, kv).optional()? {
+        Some(written_value) => written_value,
         None => db
             .prepare_cached("SELECT key, value, create_revision, ?2 FROM fv_objects WHERE key = ?1")?
-            .query_row(change, kv)?,
+            .query_row(key_and_revision, kv)?,
     };
     Ok(Event { revision, key, value: Some(value), previous })
 }

@@ -80,8 +80,8 @@ pub fn open_without_checkpoints(path: &Path, projection: Projection) -> rusqlite
             format!("the catalog has format {format}, and this version of Fluvial reads formats up to {FORMAT}").into(),
         ));
     }
-    let current: String = db.query_row("SELECT projection FROM fv_state", [], |row| row.get(0))?;
-    if current != fingerprint(projection) {
+    let stored_fingerprint: String = db.query_row("SELECT projection FROM fv_state", [], |row| row.get(0))?;
+    if stored_fingerprint != fingerprint(projection) {
         rebuild(&mut db, projection)?;
     }
     let txn = db.transaction()?;
@@ -129,43 +129,51 @@ fn table_sql(table: &Table) -> String {
 /// Recreates the indexes and views that differ from their definitions in `tables`.
 fn create_indexes_and_views(db: &Connection, tables: &[Table]) -> rusqlite::Result<()> {
     // Collect the statements that define the wanted views and indexes.
-    let mut wanted = BTreeSet::new();
+    let mut wanted_statements = BTreeSet::new();
     for table in tables.iter().filter(|table| table.stored) {
-        wanted.insert(format!("CREATE VIEW {} AS {}", quoted(table.name), table.view_of(&row_table(table.name))));
+        wanted_statements.insert(format!(
+            "CREATE VIEW {} AS {}",
+            quoted(table.name),
+            table.view_of(&row_table(table.name))
+        ));
     }
     for table in projected(tables) {
         for (number, index) in table.indexes.iter().enumerate() {
             let columns: Vec<String> = index.iter().map(|column| quoted(column)).collect();
             let name = quoted(&format!("fv_row_{}_{number}", table.name));
-            wanted.insert(format!("CREATE INDEX {name} ON {} ({})", row_table(table.name), columns.join(", ")));
+            wanted_statements.insert(format!(
+                "CREATE INDEX {name} ON {} ({})",
+                row_table(table.name),
+                columns.join(", ")
+            ));
         }
     }
 
     // Drop those that exist but are not wanted, and then create the missing ones.
-    let existing: Vec<(String, String, String)> = db
+    let existing_definitions: Vec<(String, String, String)> = db
         .prepare(
             "SELECT type, name, sql FROM sqlite_schema
              WHERE type = 'view' OR (type = 'index' AND name GLOB 'fv_row_*' AND tbl_name <> ?1)",
         )?
         .query_map([audit_log::TABLE], |row| row.try_into())?
         .collect::<Result<_, _>>()?;
-    for (kind, name, sql) in existing {
-        if !wanted.remove(&sql) {
+    for (kind, name, sql) in existing_definitions {
+        if !wanted_statements.remove(&sql) {
             db.execute_batch(&format!("DROP {kind} {}", quoted(&name)))?;
         }
     }
-    wanted.iter().try_for_each(|sql| db.execute_batch(sql))
+    wanted_statements.iter().try_for_each(|sql| db.execute_batch(sql))
 }
 
 /// Drops all projected tables, and fills them again from the objects. Their indexes are made afterwards, which is
 /// faster.
 fn rebuild(db: &mut Connection, projection: Projection) -> rusqlite::Result<()> {
     let txn = db.transaction()?;
-    let old: Vec<String> = txn
+    let old_tables: Vec<String> = txn
         .prepare("SELECT name FROM sqlite_schema WHERE type = 'table' AND name GLOB 'fv_row_*' AND name <> ?1")?
         .query_map([audit_log::TABLE], |row| row.get(0))?
         .collect::<Result<_, _>>()?;
-    for name in old {
+    for name in old_tables {
         txn.execute_batch(&format!("DROP TABLE {}", quoted(&name)))?;
     }
     projected(projection.tables).try_for_each(|table| txn.execute_batch(&table_sql(table)))?;

@@ -48,21 +48,21 @@ pub fn copy_checked(from: &SnapshotFile, to: &mut File) -> io::Result<()> {
     Ok(())
 }
 
-/// Reads all bytes, copying them to `to` if given, and returns their count and checksum.
-pub fn copy(from: &mut impl io::Read, mut to: Option<&mut File>) -> io::Result<Checksum> {
+/// Reads all bytes, copying them to `destination` if given, and returns their count and checksum.
+pub fn copy(source: &mut impl io::Read, mut destination: Option<&mut File>) -> io::Result<Checksum> {
     let mut buffer = vec![0; CHUNK];
     let mut bytes = 0;
     let mut crc32c = 0;
     loop {
-        let read = from.read(&mut buffer)?;
-        if read == 0 {
+        let bytes_read = source.read(&mut buffer)?;
+        if bytes_read == 0 {
             return Ok(Checksum { bytes, crc32c });
         }
-        let chunk = &buffer[..read];
+        let chunk = &buffer[..bytes_read];
         crc32c = crc32c::crc32c_append(crc32c, chunk);
-        bytes += read as u64;
-        if let Some(to) = to.as_mut() {
-            to.write_all(chunk)?;
+        bytes += bytes_read as u64;
+        if let Some(destination) = destination.as_mut() {
+            destination.write_all(chunk)?;
         }
     }
 }
@@ -119,10 +119,10 @@ impl Snapshots {
     pub fn open_unverified(
         dir: &Path,
         space: Space,
-        after: u64,
+        snapshot_after: u64,
         is_unneeded: impl Fn(LogId) -> bool,
     ) -> io::Result<Self> {
-        let mut unverified = None;
+        let mut unverified_snapshot = None;
         let mut candidates: Vec<(RetainedSnapshot, PathBuf)> = Vec::new();
         for entry in std::fs::read_dir(dir)? {
             let entry = entry?;
@@ -136,30 +136,30 @@ impl Snapshots {
         }
         candidates.sort_by_key(|(snapshot, _)| snapshot.entries);
         // Take the newest snapshot that is intact, or that need not be read yet, and delete all older ones.
-        let mut current = None;
-        let mut damaged = Vec::new();
+        let mut current_snapshot = None;
+        let mut damaged_paths = Vec::new();
         for (snapshot, path) in candidates.into_iter().rev() {
-            if current.is_some() {
+            if current_snapshot.is_some() {
                 std::fs::remove_file(path)?;
             } else if position_of(&path).is_some_and(|id| id.index + 1 == snapshot.entries && is_unneeded(id)) {
-                unverified = Some(snapshot.clone());
-                current = Some(snapshot);
+                unverified_snapshot = Some(snapshot.clone());
+                current_snapshot = Some(snapshot);
             } else if copy(&mut File::open(&path)?, None)?.crc32c == snapshot.crc32c {
-                current = Some(snapshot);
+                current_snapshot = Some(snapshot);
             } else {
                 tracing::error!(path = %path.display(), "this snapshot is damaged: checksum mismatch");
-                damaged.push(path);
+                damaged_paths.push(path);
             }
         }
         Ok(Self {
             dir: dir.to_owned(),
             space,
-            after,
-            current: Mutex::new(current),
+            after: snapshot_after,
+            current: Mutex::new(current_snapshot),
             forced: AtomicBool::new(false),
             warned: AtomicBool::new(false),
-            damaged,
-            unverified,
+            damaged: damaged_paths,
+            unverified: unverified_snapshot,
             is_damaged: AtomicBool::new(false),
         })
     }
@@ -334,30 +334,30 @@ pub fn build(source: &Connection, snapshots: &Snapshots) -> io::Result<Snapshot>
 
     // Copy the whole database in one step of SQLite's backup API.
     {
-        let copy = Connection::open_with_flags_and_vfs(file.path(), OpenFlags::default(), database::DATABASE_VFS);
-        let mut copy = copy.map_err(io::Error::other)?;
+        let copy_db = Connection::open_with_flags_and_vfs(file.path(), OpenFlags::default(), database::DATABASE_VFS);
+        let mut copy_db = copy_db.map_err(io::Error::other)?;
         // With a journal, the copy would need twice its size.
-        copy.pragma_update(None, "journal_mode", "OFF").map_err(io::Error::other)?;
-        copy.pragma_update(None, "synchronous", "OFF").map_err(io::Error::other)?;
-        let step = Backup::new(source, &mut copy).and_then(|backup| backup.step(-1)).map_err(io::Error::other)?;
+        copy_db.pragma_update(None, "journal_mode", "OFF").map_err(io::Error::other)?;
+        copy_db.pragma_update(None, "synchronous", "OFF").map_err(io::Error::other)?;
+        let step = Backup::new(source, &mut copy_db).and_then(|backup| backup.step(-1)).map_err(io::Error::other)?;
         if step != StepResult::Done {
             return Err(io::Error::other("the catalog could not be copied: it stayed locked"));
         }
-        drop(copy);
+        drop(copy_db);
         // The copy has inherited WAL mode from the catalog. Turn that off, so that the file can be opened read-only.
-        let copy = database::open(file.path(), BUSY).map_err(io::Error::other)?;
-        copy.pragma_update(None, "synchronous", "OFF").map_err(io::Error::other)?;
-        copy.pragma_update(None, "journal_mode", "DELETE").map_err(io::Error::other)?;
+        let copy_db = database::open(file.path(), BUSY).map_err(io::Error::other)?;
+        copy_db.pragma_update(None, "synchronous", "OFF").map_err(io::Error::other)?;
+        copy_db.pragma_update(None, "journal_mode", "DELETE").map_err(io::Error::other)?;
     }
 
     // Compute the checksum, and give the file its final name.
     file.rewind()?;
     let Checksum { bytes, crc32c } = copy(file.as_file_mut(), None)?;
     let retained = RetainedSnapshot { entries: meta.last_log_id.map_or(0, |id| id.index + 1), crc32c };
-    let open = file.reopen()?;
+    let reopened_file = file.reopen()?;
     snapshots.make_current(file, retained)?;
     seen!(Built { at: meta.last_log_id.map(Into::into) });
-    Ok(Snapshot { meta, snapshot: SnapshotFile { file: open, bytes, crc32c, received: None } })
+    Ok(Snapshot { meta, snapshot: SnapshotFile { file: reopened_file, bytes, crc32c, received: None } })
 }
 
 impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {

@@ -132,10 +132,10 @@ impl Watchers {
     /// caller wakes them once the events are readable.
     pub fn mark(&self, events: &[Arc<Event>]) -> Vec<Arc<Subscription>> {
         let table = self.table();
-        let mut marked = Vec::new();
+        let mut marked_watchers = Vec::new();
         let mut raise = |subscription: &Arc<Subscription>, revision| {
             if subscription.raise(revision) {
-                marked.push(subscription.clone());
+                marked_watchers.push(subscription.clone());
             }
         };
         for event in events {
@@ -149,7 +149,7 @@ impl Watchers {
                 raise(subscription, event.revision);
             }
         }
-        marked
+        marked_watchers
     }
 
     /// Records that every watcher may have events at any revision up to `revision`, as after a snapshot is installed.

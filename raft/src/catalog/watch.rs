@@ -243,8 +243,8 @@ impl Shared {
                 && (batch.len() >= BATCH || bytes >= PAGE_BYTES)
                 && previous.revision != event.revision
             {
-                let upto = previous.revision;
-                return Some((batch, upto));
+                let complete_revision = previous.revision;
+                return Some((batch, complete_revision));
             }
             if event.key.starts_with(prefix) {
                 bytes += event_bytes(event);
@@ -289,28 +289,29 @@ impl WatchSource for LocalWatch {
         // The `injected_bug!` branches are faults that only a simulation injects.
         loop {
             // Read the newest revision before this watcher's mark, or an event could be missed (see `wake`).
-            let newest = self.shared.revision();
+            let newest_revision = self.shared.revision();
             let marks = self.mark.marks();
-            self.at = marks.skip(self.at, newest);
+            self.at = marks.skip(self.at, newest_revision);
             // Read pending events from the ring buffer, or from the history if the ring no longer has them.
-            if newest > self.at {
-                let (mut events, upto) = match self.shared.recent(self.at, marks.due.min(newest), &self.prefix) {
-                    Some(recent) => recent,
-                    None if injected_bug!(WatchDropsOnLag) => (Vec::new(), newest),
-                    None => {
-                        let at = self.at;
-                        let prefix = self.prefix.clone();
-                        self.shared.read_blocking(move |db| query::events(db, &prefix, at)).await?
-                    }
-                };
+            if newest_revision > self.at {
+                let (mut events, complete_revision) =
+                    match self.shared.recent(self.at, marks.due.min(newest_revision), &self.prefix) {
+                        Some(recent) => recent,
+                        None if injected_bug!(WatchDropsOnLag) => (Vec::new(), newest_revision),
+                        None => {
+                            let read_revision = self.at;
+                            let prefix = self.prefix.clone();
+                            self.shared.read_blocking(move |db| query::events(db, &prefix, read_revision)).await?
+                        }
+                    };
                 if injected_bug!(WatchCutsBatch) && events.len() > 1 {
                     events.truncate(1);
                 }
-                self.at = self.at.max(upto);
+                self.at = self.at.max(complete_revision);
                 if !events.is_empty() {
                     return Ok(events);
                 }
-                if self.at < newest {
+                if self.at < newest_revision {
                     continue;
                 }
             }
@@ -320,9 +321,9 @@ impl WatchSource for LocalWatch {
             tokio::select! {
                 () = self.mark.wait() => {}
                 // This node has stopped, so the watcher must move to another.
-                failed = self.failures.wait_for(Option::is_some) => {
-                    let failed = failed.map_err(|_| closed())?;
-                    return Err(failed.as_ref().map_or_else(closed, StoreError::stopped));
+                failure = self.failures.wait_for(Option::is_some) => {
+                    let failure = failure.map_err(|_| closed())?;
+                    return Err(failure.as_ref().map_or_else(closed, StoreError::stopped));
                 }
             }
         }

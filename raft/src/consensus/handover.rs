@@ -48,27 +48,30 @@ pub async fn step_down_if_unreachable(inner: Arc<Inner>) {
     }
 }
 
-/// Transfers leadership if this node has it. Returns true if another node leads within `within`, or if no transfer is
-/// needed because this node does not lead or is the only voter.
-pub async fn hand_over(inner: &Inner, within: Duration) -> bool {
+/// Transfers leadership if this node has it. Returns true if another node leads within `time_limit`, or if no transfer
+/// is needed because this node does not lead or is the only voter.
+pub async fn hand_over(inner: &Inner, time_limit: Duration) -> bool {
     let self_id = inner.peers.self_id;
     if !inner.leadership.borrow().is_self {
         return true;
     }
     // Choose the voter that has replicated the most of the log.
-    let target = {
+    let successor = {
         let metrics = inner.raft.metrics();
         let metrics = metrics.borrow_watched();
-        let replicated = metrics.replication.as_ref();
-        let matched_index =
-            |id: &u64| replicated.and_then(|all| all.get(id)).and_then(|matched| matched.map(|log| log.index));
+        let replication = metrics.replication.as_ref();
+        let matched_index = |id: &u64| {
+            replication
+                .and_then(|progress_by_node| progress_by_node.get(id))
+                .and_then(|matched| matched.map(|log| log.index))
+        };
         metrics.membership_config.membership().voter_ids().filter(|id| *id != self_id).max_by_key(matched_index)
     };
-    let Some(target) = target else { return true };
-    if inner.raft.trigger().transfer_leader(target).await.is_err() {
+    let Some(successor) = successor else { return true };
+    if inner.raft.trigger().transfer_leader(successor).await.is_err() {
         return false;
     }
     let mut leadership = inner.leadership.subscribe();
     let other_leader = leadership.wait_for(|leadership| leadership.leader.is_some_and(|leader| leader != self_id));
-    matches!(tokio::time::timeout(within, other_leader).await, Ok(Ok(_)))
+    matches!(tokio::time::timeout(time_limit, other_leader).await, Ok(Ok(_)))
 }

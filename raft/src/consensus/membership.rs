@@ -158,24 +158,24 @@ pub(crate) async fn change_here(inner: &Inner, change: Change) -> Result<(), Mem
 /// Adds a node as a learner, waits until it has caught up, and promotes it to voter. Repeating the call continues an
 /// interrupted addition.
 async fn add(inner: &Inner, id: u64, address: String) -> Result<(), MembershipError> {
-    let existing = list(&inner.membership(), None).into_iter().find(|member| member.id == id);
-    match &existing {
-        Some(existing) if existing.address != address => {
-            return Err(MembershipError::IdInUse { id, address: existing.address.clone() });
+    let existing_member = list(&inner.membership(), None).into_iter().find(|member| member.id == id);
+    match &existing_member {
+        Some(existing_member) if existing_member.address != address => {
+            return Err(MembershipError::IdInUse { id, address: existing_member.address.clone() });
         }
-        Some(existing) if existing.role == Role::Voter => return finish(inner).await,
+        Some(existing_member) if existing_member.role == Role::Voter => return finish(inner).await,
         _ => {}
     }
 
     // Add the node as a learner, let it catch up within the time limit, and then make it a voter.
-    let learn = async {
-        if existing.is_none() {
+    let join_as_learner = async {
+        if existing_member.is_none() {
             let added = with_lease(inner, || inner.raft.add_learner(id, BasicNode::new(&address), false)).await;
             added.map_err(|error| MembershipError::Failed { reason: error.to_string() })?;
         }
         until_caught_up(inner, id).await
     };
-    tokio::time::timeout(CATCH_UP, learn).await.map_err(|_| MembershipError::TooSlow { id })??;
+    tokio::time::timeout(CATCH_UP, join_as_learner).await.map_err(|_| MembershipError::TooSlow { id })??;
     run(inner, ChangeMembers::AddVoterIds(BTreeSet::from([id])), true).await
 }
 

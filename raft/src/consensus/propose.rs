@@ -165,22 +165,22 @@ pub async fn leader(inner: &Inner, deadline: Instant) -> Result<u64, StoreError>
 
 /// Gathers proposals and forwards them until the store closes.
 pub async fn run(inner: Arc<Inner>, mut queue: mpsc::Receiver<Proposal>) {
-    let calls = Arc::new(Semaphore::new(CALLS));
-    let mut running = JoinSet::new();
-    while let Some(first) = queue.recv().await {
+    let call_permits = Arc::new(Semaphore::new(CALLS));
+    let mut delivery_tasks = JoinSet::new();
+    while let Some(first_proposal) = queue.recv().await {
         // Proposals accumulate into a batch while we wait for a permit.
-        let Ok(permit) = Arc::clone(&calls).acquire_owned().await else { return };
-        let mut bytes = first.command.0.len();
-        let mut batch = vec![first];
+        let Ok(permit) = Arc::clone(&call_permits).acquire_owned().await else { return };
+        let mut bytes = first_proposal.command.0.len();
+        let mut batch = vec![first_proposal];
         while batch.len() < BATCH && bytes < BATCH_BYTES {
-            let Ok(next) = queue.try_recv() else { break };
-            bytes += next.command.0.len();
-            batch.push(next);
+            let Ok(proposal) = queue.try_recv() else { break };
+            bytes += proposal.command.0.len();
+            batch.push(proposal);
         }
         // Reap the tasks that have finished.
-        while running.try_join_next().is_some() {}
+        while delivery_tasks.try_join_next().is_some() {}
         let inner = Arc::clone(&inner);
-        running.spawn(async move {
+        delivery_tasks.spawn(async move {
             deliver(&inner, batch).await;
             drop(permit);
         });

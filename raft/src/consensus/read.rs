@@ -87,12 +87,12 @@ pub async fn applied(inner: &Inner, index: u64, deadline: Instant) -> Result<(),
 
 /// Serves waiting reads until the store closes.
 pub async fn run(inner: Arc<Inner>, mut queue: mpsc::Receiver<Waiting>) {
-    let mut waiting = Vec::new();
-    while queue.recv_many(&mut waiting, QUEUE).await > 0 {
-        while !waiting.is_empty() {
-            match attempt(&inner, &waiting).await {
+    let mut waiting_reads = Vec::new();
+    while queue.recv_many(&mut waiting_reads, QUEUE).await > 0 {
+        while !waiting_reads.is_empty() {
+            match attempt(&inner, &waiting_reads).await {
                 Ok(index) => {
-                    for read in waiting.drain(..) {
+                    for read in waiting_reads.drain(..) {
                         // The reader may have stopped waiting.
                         let _ = read.answer.send(Ok(index));
                     }
@@ -100,13 +100,13 @@ pub async fn run(inner: Arc<Inner>, mut queue: mpsc::Receiver<Waiting>) {
                 Err(reason) => {
                     // Fail the reads whose deadline comes before the next attempt, and retry for the others.
                     let now = Instant::now();
-                    for read in waiting.extract_if(.., |read| read.deadline <= now + RETRY) {
+                    for read in waiting_reads.extract_if(.., |read| read.deadline <= now + RETRY) {
                         let _ = read.answer.send(Err(StoreError::unavailable(reason.clone())));
                     }
                     tokio::time::sleep(RETRY).await;
                     // Reads that arrived meanwhile can share the next attempt.
                     while let Ok(read) = queue.try_recv() {
-                        waiting.push(read);
+                        waiting_reads.push(read);
                     }
                 }
             }
@@ -114,19 +114,21 @@ pub async fn run(inner: Arc<Inner>, mut queue: mpsc::Receiver<Waiting>) {
     }
 }
 
-/// Makes one attempt to get a confirmed read index from the leader, which may be this node, on behalf of all `waiting`
-/// reads.
-async fn attempt(inner: &Inner, waiting: &[Waiting]) -> Result<u64, String> {
-    let Some(earliest) = waiting.iter().map(|read| read.deadline).min() else { return Err(String::new()) };
+/// Makes one attempt to get a confirmed read index from the leader, which may be this node, on behalf of all
+/// `waiting_reads`.
+async fn attempt(inner: &Inner, waiting_reads: &[Waiting]) -> Result<u64, String> {
+    let Some(earliest_deadline) = waiting_reads.iter().map(|read| read.deadline).min() else {
+        return Err(String::new());
+    };
     // A hung leader is replaced within two election timeouts; then retry with the new one.
-    let deadline = earliest.min(Instant::now() + inner.timings.election_max * 2);
-    let late = || "the leader did not confirm its leadership in time".to_owned();
+    let deadline = earliest_deadline.min(Instant::now() + inner.timings.election_max * 2);
+    let timeout_message = || "the leader did not confirm its leadership in time".to_owned();
     let leader = leader(inner, deadline).await.map_err(|error| error.to_string())?;
     let index = if leader == inner.peers.self_id {
-        tokio::time::timeout_at(deadline, confirm_here(&inner.raft)).await.map_err(|_| late())??
+        tokio::time::timeout_at(deadline, confirm_here(&inner.raft)).await.map_err(|_| timeout_message())??
     } else {
         let address = inner.address_of(leader).ok_or("the leader's address is unknown")?;
-        let ask = async {
+        let ask_leader = async {
             let mut client = inner.peers.client(leader, &address).await.map_err(|error| error.to_string())?;
             let request = inner.peers.request(leader, v1::PeerReadIndexRequest {});
             let response = client.read_index(request).await.map_err(|status| {
@@ -135,7 +137,7 @@ async fn attempt(inner: &Inner, waiting: &[Waiting]) -> Result<u64, String> {
             })?;
             Ok::<_, String>(response.into_inner().index)
         };
-        tokio::time::timeout_at(deadline, ask).await.map_err(|_| late())??
+        tokio::time::timeout_at(deadline, ask_leader).await.map_err(|_| timeout_message())??
     };
     index.ok_or_else(|| "the leader changed".to_owned())
 }

@@ -29,13 +29,13 @@ pub struct Volume {
 }
 
 impl Volume {
-    /// Measures the volume and the store's files in `dir`. `catalog` is the catalog's logical size in bytes. Returns
+    /// Measures the volume and the store's files in `dir`. `catalog_bytes` is the catalog's logical size. Returns
     /// `None` if the file system does not report its size.
-    pub fn measure(dir: &Path, catalog: u64) -> Option<Self> {
+    pub fn measure(dir: &Path, catalog_bytes: u64) -> Option<Self> {
         // The free space is read first. Otherwise a snapshot that grows meanwhile would seem to use more than its
         // reserve.
         let stats = nix::sys::statvfs::statvfs(dir).ok()?;
-        let mut volume = Self { catalog, ..Self::default() };
+        let mut volume = Self { catalog: catalog_bytes, ..Self::default() };
         for entry in std::fs::read_dir(dir).ok()?.flatten() {
             let name = entry.file_name();
             let name = name.to_string_lossy();
@@ -49,9 +49,9 @@ impl Volume {
             *total += entry.metadata().map_or(0, |file| file.len());
         }
         // Some network file systems report exabytes, which must not overflow the sums.
-        let bytes = |blocks: u64| blocks.saturating_mul(stats.fragment_size()).min(1 << 60);
-        volume.size = bytes(stats.blocks());
-        volume.free = bytes(stats.blocks_available());
+        let to_bytes = |blocks: u64| blocks.saturating_mul(stats.fragment_size()).min(1 << 60);
+        volume.size = to_bytes(stats.blocks());
+        volume.free = to_bytes(stats.blocks_available());
         (volume.size > 0).then_some(volume)
     }
 

@@ -114,30 +114,37 @@ async fn a_conflict_returns_the_current_value(store: &dyn Store) {
         TxnOutcome::Conflict { key: "conflict/none".into(), current: None }
     );
     // The first failing comparison is reported.
-    let two = Txn {
+    let two_failing_compares = Txn {
         compares: vec![
             Compare::UnchangedSince { key: "conflict/none".into(), revision: second },
             Compare::Absent { key: "conflict/a".into() },
         ],
         ..Txn::default()
     };
-    assert_eq!(store.txn(two).await.unwrap(), TxnOutcome::Conflict { key: "conflict/none".into(), current: None });
+    assert_eq!(
+        store.txn(two_failing_compares).await.unwrap(),
+        TxnOutcome::Conflict { key: "conflict/none".into(), current: None }
+    );
 }
 
 async fn revisions_grow_with_each_change(store: &dyn Store, numbering: Numbering) {
     let first = commit(store, put("grow/a", "1")).await;
     let second = commit(store, put("grow/a", "2")).await;
     // An empty transaction does not advance the revision.
-    let empty = commit(store, Txn::default()).await;
-    let absent = Txn { compares: vec![], ops: vec![Op::Delete { key: "grow/none".into() }], ..Txn::default() };
-    let absent = commit(store, absent).await;
+    let after_empty = commit(store, Txn::default()).await;
+    let delete_missing_key =
+        Txn { compares: vec![], ops: vec![Op::Delete { key: "grow/none".into() }], ..Txn::default() };
+    let after_no_op = commit(store, delete_missing_key).await;
     let third = commit(store, put("grow/b", "1")).await;
     match numbering {
         Numbering::Own => {
-            assert_eq!([second, empty, absent, third], [first.next(), first.next(), first.next(), first.next().next()])
+            assert_eq!(
+                [second, after_empty, after_no_op, third],
+                [first.next(), first.next(), first.next(), first.next().next()]
+            )
         }
         Numbering::Shared => {
-            assert!(first < second && second <= empty && empty <= absent && absent < third);
+            assert!(first < second && second <= after_empty && after_empty <= after_no_op && after_no_op < third);
         }
     }
 }
@@ -153,20 +160,20 @@ async fn create_and_modify_revisions_follow_the_key(store: &dyn Store) {
 }
 
 async fn malformed_and_oversized_requests_are_refused(store: &dyn Store, numbering: Numbering) {
-    let before = commit(store, Txn::default()).await;
-    let mut twice = put("bad/a", "1");
-    twice.ops.push(Op::Delete { key: "bad/a".into() });
-    assert!(matches!(store.txn(twice).await, Err(StoreError::Malformed { .. })));
+    let start_revision = commit(store, Txn::default()).await;
+    let mut writes_key_twice = put("bad/a", "1");
+    writes_key_twice.ops.push(Op::Delete { key: "bad/a".into() });
+    assert!(matches!(store.txn(writes_key_twice).await, Err(StoreError::Malformed { .. })));
     assert!(matches!(store.txn(put("", "1")).await, Err(StoreError::Malformed { .. })));
     assert!(matches!(store.txn(put(&"k".repeat(5000), "1")).await, Err(StoreError::TooLarge { .. })));
-    let huge = Txn {
+    let oversized_txn = Txn {
         compares: vec![],
         ops: vec![Op::Put { key: "bad/b".into(), value: vec![0; MAX_TXN_BYTES + 1] }],
         ..Txn::default()
     };
-    assert!(matches!(store.txn(huge).await, Err(StoreError::TooLarge { limit: MAX_TXN_BYTES, .. })));
+    assert!(matches!(store.txn(oversized_txn).await, Err(StoreError::TooLarge { limit: MAX_TXN_BYTES, .. })));
     if numbering == Numbering::Own {
-        assert_eq!(commit(store, Txn::default()).await, before);
+        assert_eq!(commit(store, Txn::default()).await, start_revision);
     }
     assert_eq!((get(store, "bad/a").await, get(store, "bad/b").await), (None, None));
 }
@@ -176,31 +183,33 @@ async fn a_listing_is_paginated_at_one_revision(store: &dyn Store) {
     for number in 0..7 {
         commit(store, put(&format!("page/{number}"), "old")).await;
     }
-    let page = ListRequest { prefix: "page/".into(), limit: Some(3), ..ListRequest::default() };
-    let uncounted = store.list(page.clone()).await.unwrap();
-    assert_eq!((uncounted.more, uncounted.remaining), (true, None));
-    let small = store.list(ListRequest { max_bytes: Some(1), ..page.clone() }).await.unwrap();
-    assert_eq!((&small.items[..], small.more), (&uncounted.items[..1], true));
-    let page = ListRequest { counts_remaining: true, ..page };
-    let first = store.list(page.clone()).await.unwrap();
+    let request = ListRequest { prefix: "page/".into(), limit: Some(3), ..ListRequest::default() };
+    let uncounted_page = store.list(request.clone()).await.unwrap();
+    assert_eq!((uncounted_page.more, uncounted_page.remaining), (true, None));
+    let one_byte_page = store.list(ListRequest { max_bytes: Some(1), ..request.clone() }).await.unwrap();
+    assert_eq!((&one_byte_page.items[..], one_byte_page.more), (&uncounted_page.items[..1], true));
+    let request = ListRequest { counts_remaining: true, ..request };
+    let first_page = store.list(request.clone()).await.unwrap();
     let names = |items: &[KeyValue]| items.iter().map(|item| item.key.clone()).collect::<Vec<_>>();
-    assert_eq!(names(&first.items), ["page/0", "page/1", "page/2"]);
-    assert_eq!((first.more, first.remaining), (true, Some(4)));
+    assert_eq!(names(&first_page.items), ["page/0", "page/1", "page/2"]);
+    assert_eq!((first_page.more, first_page.remaining), (true, Some(4)));
     // A write made between two pages does not appear in the later page.
     commit(store, put("page/3", "new")).await;
     commit(store, Txn { compares: vec![], ops: vec![Op::Delete { key: "page/4".into() }], ..Txn::default() }).await;
     commit(store, put("page/45", "new")).await;
-    let second = store
-        .list(ListRequest { after: Some("page/2".into()), revision: Some(first.revision), ..page.clone() })
+    let second_page = store
+        .list(ListRequest { after: Some("page/2".into()), revision: Some(first_page.revision), ..request.clone() })
         .await
         .unwrap();
-    assert_eq!(names(&second.items), ["page/3", "page/4", "page/5"]);
-    assert!(second.items.iter().all(|item| item.value == b"old"));
-    assert_eq!((second.more, second.remaining, second.revision), (true, Some(1), first.revision));
-    let third =
-        store.list(ListRequest { after: Some("page/5".into()), revision: Some(first.revision), ..page }).await.unwrap();
-    assert_eq!(names(&third.items), ["page/6"]);
-    assert_eq!((third.more, third.remaining), (false, Some(0)));
+    assert_eq!(names(&second_page.items), ["page/3", "page/4", "page/5"]);
+    assert!(second_page.items.iter().all(|item| item.value == b"old"));
+    assert_eq!((second_page.more, second_page.remaining, second_page.revision), (true, Some(1), first_page.revision));
+    let third_page = store
+        .list(ListRequest { after: Some("page/5".into()), revision: Some(first_page.revision), ..request })
+        .await
+        .unwrap();
+    assert_eq!(names(&third_page.items), ["page/6"]);
+    assert_eq!((third_page.more, third_page.remaining), (false, Some(0)));
 }
 
 async fn an_older_revision_can_be_listed(store: &dyn Store) {
@@ -234,10 +243,10 @@ async fn prefixes_do_not_leak(store: &dyn Store) {
 }
 
 async fn a_watch_is_ordered_complete_and_resumable(store: &dyn Store) {
-    let start = commit(store, Txn::default()).await;
-    let mut early = store.watch("watch/", start).await.unwrap();
+    let start_revision = commit(store, Txn::default()).await;
+    let mut early_watch = store.watch("watch/", start_revision).await.unwrap();
     // Write two keys per transaction in reverse order, and expect their events sorted by key. Then delete one.
-    let mut expected = Vec::new();
+    let mut expected_events = Vec::new();
     for number in 0..5 {
         let a = format!("watch/a{number}");
         let b = format!("watch/b{number}");
@@ -256,20 +265,25 @@ async fn a_watch_is_ordered_complete_and_resumable(store: &dyn Store) {
         for key in [a, b] {
             let value =
                 KeyValue { key: key.clone(), value: vec![number], create_revision: revision, mod_revision: revision };
-            expected.push(Event { revision, key, value: Some(value), previous: None });
+            expected_events.push(Event { revision, key, value: Some(value), previous: None });
         }
     }
-    let first = expected[0].clone();
-    let deleted = commit(store, Txn::delete(first.key.clone(), first.revision)).await;
-    expected.push(Event { revision: deleted, key: first.key, value: None, previous: first.value });
-    assert_eq!(pull(&mut early, expected.len()).await, expected);
-    assert!(early.revision() >= deleted);
+    let first_event = expected_events[0].clone();
+    let delete_revision = commit(store, Txn::delete(first_event.key.clone(), first_event.revision)).await;
+    expected_events.push(Event {
+        revision: delete_revision,
+        key: first_event.key,
+        value: None,
+        previous: first_event.value,
+    });
+    assert_eq!(pull(&mut early_watch, expected_events.len()).await, expected_events);
+    assert!(early_watch.revision() >= delete_revision);
     // A watch can start from a past revision, including one in the middle of the changes.
-    let mut late = store.watch("watch/", start).await.unwrap();
-    assert_eq!(pull(&mut late, expected.len()).await, expected);
-    let middle = expected[3].revision;
-    let mut resumed = store.watch("watch/", middle).await.unwrap();
-    assert_eq!(pull(&mut resumed, expected.len() - 4).await, expected[4..]);
+    let mut late_watch = store.watch("watch/", start_revision).await.unwrap();
+    assert_eq!(pull(&mut late_watch, expected_events.len()).await, expected_events);
+    let middle_revision = expected_events[3].revision;
+    let mut resumed_watch = store.watch("watch/", middle_revision).await.unwrap();
+    assert_eq!(pull(&mut resumed_watch, expected_events.len() - 4).await, expected_events[4..]);
 }
 
 async fn future_revisions_are_refused(store: &dyn Store) {
@@ -301,13 +315,14 @@ async fn compacted_revisions_are_refused(store: &dyn Store) {
     store.compact(second).await.unwrap();
     // Compacting again, or to an earlier revision, succeeds.
     store.compact(first).await.unwrap();
-    let at = |revision| ListRequest { prefix: "compact/".into(), revision: Some(revision), ..ListRequest::default() };
+    let list_at =
+        |revision| ListRequest { prefix: "compact/".into(), revision: Some(revision), ..ListRequest::default() };
     // Reads at a revision see the compaction that was acknowledged before them.
-    assert!(matches!(store.list(at(first)).await, Err(StoreError::Compacted { oldest }) if oldest == second));
-    assert_eq!(store.list(at(second)).await.unwrap().items, [kv("compact/a", "2", first, second)]);
+    assert!(matches!(store.list(list_at(first)).await, Err(StoreError::Compacted { oldest }) if oldest == second));
+    assert_eq!(store.list(list_at(second)).await.unwrap().items, [kv("compact/a", "2", first, second)]);
     assert!(matches!(store.watch("compact/", first).await, Err(StoreError::Compacted { oldest }) if oldest == second));
     let mut watch = store.watch("compact/", second).await.unwrap();
     assert_eq!(pull(&mut watch, 1).await[0].revision, third);
-    let all = ListRequest { prefix: "compact/".into(), ..ListRequest::default() };
-    assert_eq!(keys(store, all).await, ["compact/a", "compact/b"]);
+    let list_newest = ListRequest { prefix: "compact/".into(), ..ListRequest::default() };
+    assert_eq!(keys(store, list_newest).await, ["compact/a", "compact/b"]);
 }

@@ -45,8 +45,8 @@ impl RaftStore {
                 }
             }
             let row = crate::catalog::schema::read_state(db).map_err(crate::StoreError::storage)?;
-            let at = position::Position::decode(row).map_err(crate::StoreError::storage)?;
-            Ok(StateDigest { entries: at.entries(), digest })
+            let catalog_position = position::Position::decode(row).map_err(crate::StoreError::storage)?;
+            Ok(StateDigest { entries: catalog_position.entries(), digest })
         })
     }
 }
