@@ -147,8 +147,9 @@ async fn lead(context: &PlannerContext, mut informer: InformerCache, mut watch: 
         let started = Instant::now();
         let backlog_time = reconcile(context, &mut informer, &mut failures).await?;
         if initial_backlog_len > 0 && informer.work_queue.backlog_len() == 0 {
+            let datasets = std::mem::take(&mut initial_backlog_len);
             info!(
-                datasets = std::mem::take(&mut initial_backlog_len),
+                datasets,
                 took = ?leading_since.elapsed(),
                 "all datasets were reconciled"
             );

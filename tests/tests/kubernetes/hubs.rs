@@ -122,7 +122,9 @@ fn the_hubs_chart_forms_a_fleet_that_outlives_its_pods_and_volumes() {
         "--set=service.type=NodePort,service.nodePort={NODE_PORT},publicAddresses={{{public}}},\
          snapshots.claim=snapshots,snapshots.passwordSecret=password,resources.requests.cpu=10m"
     );
-    bed.helm("hub", "hub-chart", &[&values, "--wait"]);
+    // Pods must join even if the event that says so is not logged.
+    let quiet_pods = r#"--set-json=env=[{"name":"RUST_LOG","value":"info,fluvial::commands=warn"}]"#;
+    bed.helm("hub", "hub-chart", &[&values, quiet_pods, "--wait"]);
     let api = Api { kubeconfig: folder.join("kubeconfig") };
     fs::write(&api.kubeconfig, bed.admin_kubeconfig()).unwrap();
     api.fluvial(&["status", "--wait", "--hubs=3"]).unwrap();

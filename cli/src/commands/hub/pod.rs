@@ -257,7 +257,8 @@ impl Pod {
             advertise: Some(self.advertise.clone()),
             etcd: None,
         };
-        tracing::info!(id = run::join(options).await?.node_id, "joined the fleet");
+        let joined = run::join(options).await?;
+        tracing::info!(id = joined.node_id, "joined the fleet");
         Ok(())
     }
 
