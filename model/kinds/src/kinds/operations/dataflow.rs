@@ -260,14 +260,15 @@ impl DataFlow {
                 errors.invalid(&step_path.key("name"), &step.name, "is the name of another step");
             }
 
-            // Each dependency must exist. A step that is among its own transitive dependencies is part of a cycle.
+            // Each dependency must exist. One that has this step among its transitive dependencies closes a cycle.
             let step_dependencies = dependencies.get(step.name.as_str());
-            let is_in_cycle = step_dependencies.is_some_and(|names| names.contains(step.name.as_str()));
+            let closes_cycle =
+                |dependency: &str| dependencies.get(dependency).is_some_and(|names| names.contains(step.name.as_str()));
             for (index, name) in step.depends_on.iter().enumerate() {
                 let dependency_path = step_path.key("dependsOn").index(index);
                 if !steps.iter().any(|other| other.name == *name) {
                     errors.invalid(&dependency_path, name, "is not a step of this flow");
-                } else if is_in_cycle {
+                } else if closes_cycle(name) {
                     errors.invalid(&dependency_path, name, "itself depends on this step, forming a cycle");
                 }
             }
@@ -452,6 +453,10 @@ mod tests {
         };
         let first = || load("a", "${parameters.set}", json!({}));
         assert_eq!(errors_of(&json!([first(), load("b", "${steps.a.message}", json!({ "dependsOn": ["a"] }))])), "");
+        let circle =
+            [load("b", "d", json!({ "dependsOn": ["a", "c"] })), load("c", "d", json!({ "dependsOn": ["b"] }))];
+        let errors = errors_of(&json!([first(), circle[0], circle[1]]));
+        assert!(errors.contains("steps[1].dependsOn[1]") && !errors.contains("steps[1].dependsOn[0]"), "{errors}");
         for (steps, field) in [
             (json!([]), "spec.steps:"),
             (json!([first(), first()]), "spec.steps[1].name"),
