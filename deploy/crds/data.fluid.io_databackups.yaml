@@ -274,8 +274,8 @@ spec:
                 - name
                 description: The operation that must be complete before this one begins.
             description: |-
-              Fluid's fields, plus `repository`, `check`, `dryRun`, `pause`, `cancel`, `priority`, `policy`, `schedule`,
-              `trigger`.
+              What to back up, and to which repository. It has Fluid's fields, plus `repository`, `check`, `dryRun`, `pause`,
+              `cancel`, `priority`, `policy`, `schedule` and `trigger`.
           status:
             type: object
             properties:
@@ -291,7 +291,7 @@ spec:
                 type: array
                 items:
                   type: string
-                description: What else a person should know about the outcome, or can do next. Each is one sentence.
+                description: Further facts about the outcome, or advice on what to do next. Each note is one sentence.
               problem:
                 type: object
                 properties:
@@ -409,7 +409,7 @@ spec:
                           type: integer
                           format: int64
                         outcome:
-                          description: What has become of the entries, such as `left out`.
+                          description: What happened to the entries, such as `left out`.
                           type: string
                         example:
                           description: The path of the first entry, and the message about it.
@@ -417,10 +417,10 @@ spec:
                         message:
                           type: string
                         remedy:
-                          description: What the user can do, unless the message or an earlier cause says that.
+                          description: What the user can do about it. Empty if the message or an earlier cause already says that.
                           type: string
                       x-kubernetes-preserve-unknown-fields: true
-                    description: The differences that the report names, grouped by their cause. Only the gravest few are here.
+                    description: The differences in the report, grouped by their cause. Only the few most serious causes are listed.
                   rowsRoot:
                     type: string
                     description: The root hash of the blocks that hold the full report.
@@ -442,8 +442,8 @@ spec:
                   remark:
                     type: string
                     description: |-
-                      For an operation that reads a copy: a remark for its result that names the copy's version and that version's
-                      time.
+                      Text to add to the result of an operation that reads a copy. It names the copy's version, and the time of that
+                      version.
                 description: The scan of the dataset's sources that the operation has requested.
                 x-kubernetes-preserve-unknown-fields: true
               lastScheduleTime:

@@ -730,7 +730,9 @@ spec:
                     additionalProperties:
                       x-kubernetes-int-or-string: true
                       pattern: ^[+-]?([0-9]+\.?[0-9]*|\.[0-9]+)([KMGTPE]i|[numkMGTPE]|[eE][+-]?[0-9.]+)?$
-            description: Fluid's fields, plus `cluster`, `tier`, `dryRun`, `pause`, `cancel`, `priority` and `trigger`.
+            description: |-
+              What to load, and where. It has Fluid's fields, plus `cluster`, `tier`, `dryRun`, `pause`, `cancel`, `priority` and
+              `trigger`.
           status:
             type: object
             properties:
@@ -746,7 +748,7 @@ spec:
                 type: array
                 items:
                   type: string
-                description: What else a person should know about the outcome, or can do next. Each is one sentence.
+                description: Further facts about the outcome, or advice on what to do next. Each note is one sentence.
               problem:
                 type: object
                 properties:
@@ -864,7 +866,7 @@ spec:
                           type: integer
                           format: int64
                         outcome:
-                          description: What has become of the entries, such as `left out`.
+                          description: What happened to the entries, such as `left out`.
                           type: string
                         example:
                           description: The path of the first entry, and the message about it.
@@ -872,10 +874,10 @@ spec:
                         message:
                           type: string
                         remedy:
-                          description: What the user can do, unless the message or an earlier cause says that.
+                          description: What the user can do about it. Empty if the message or an earlier cause already says that.
                           type: string
                       x-kubernetes-preserve-unknown-fields: true
-                    description: The differences that the report names, grouped by their cause. Only the gravest few are here.
+                    description: The differences in the report, grouped by their cause. Only the few most serious causes are listed.
                   rowsRoot:
                     type: string
                     description: The root hash of the blocks that hold the full report.
@@ -897,8 +899,8 @@ spec:
                   remark:
                     type: string
                     description: |-
-                      For an operation that reads a copy: a remark for its result that names the copy's version and that version's
-                      time.
+                      Text to add to the result of an operation that reads a copy. It names the copy's version, and the time of that
+                      version.
                 description: The scan of the dataset's sources that the operation has requested.
                 x-kubernetes-preserve-unknown-fields: true
               lastScheduleTime:

@@ -84,8 +84,8 @@ spec:
                       cluster:
                         type: string
                         description: |-
-                          For a target `pvc://CLAIM/DIR`: the cluster that has the claim, in the operation's namespace. By default it is the
-                          cluster in which the DataMigrate was created, or else that of the Dataset.
+                          For a target `pvc://CLAIM/DIR`: the cluster that has the claim, in the operation's namespace. By default it is
+                          the cluster in which the DataMigrate was created, or else that of the Dataset.
                       options:
                         type: object
                         description: The same options as for a Storage. Fluid puts them in the URI.
@@ -131,8 +131,8 @@ spec:
                         type: string
                         description: The location's region in that cloud.
                     description: |-
-                      An external location that is not a Storage. As a target it must not exist yet, unless it is a claim, and it is not
-                      recorded as a copy of the dataset.
+                      An external location that is not a Storage, and is never recorded as a copy of the dataset. As a target it must not
+                      exist yet, unless it is a PersistentVolumeClaim.
                     required:
                     - uri
                 description: 'The source or target: a dataset, a Storage or an external location.'
@@ -186,8 +186,8 @@ spec:
                       cluster:
                         type: string
                         description: |-
-                          For a target `pvc://CLAIM/DIR`: the cluster that has the claim, in the operation's namespace. By default it is the
-                          cluster in which the DataMigrate was created, or else that of the Dataset.
+                          For a target `pvc://CLAIM/DIR`: the cluster that has the claim, in the operation's namespace. By default it is
+                          the cluster in which the DataMigrate was created, or else that of the Dataset.
                       options:
                         type: object
                         description: The same options as for a Storage. Fluid puts them in the URI.
@@ -233,8 +233,8 @@ spec:
                         type: string
                         description: The location's region in that cloud.
                     description: |-
-                      An external location that is not a Storage. As a target it must not exist yet, unless it is a claim, and it is not
-                      recorded as a copy of the dataset.
+                      An external location that is not a Storage, and is never recorded as a copy of the dataset. As a target it must not
+                      exist yet, unless it is a PersistentVolumeClaim.
                     required:
                     - uri
                 description: 'The source or target: a dataset, a Storage or an external location.'
@@ -298,8 +298,8 @@ spec:
               through:
                 type: string
                 description: |-
-                  With mode `sync` or `cutover`: the cluster whose agent reads the source and relays it, compressed, to the target's
-                  agent.
+                  With mode `sync` or `cutover`: the cluster whose agent reads the source and relays it, compressed, to the
+                  target's agent.
               serverSide:
                 type: boolean
                 description: |-
@@ -308,8 +308,8 @@ spec:
               keepLocks:
                 type: boolean
                 description: |-
-                  With mode `sync` or `cutover`, between S3 stores: keep each object's storage class, retention date and legal hold.
-                  Locks are set once the whole copy is verified.
+                  With mode `sync` or `cutover`, between S3 stores: keep each object's storage class, retention date and legal
+                  hold. Locks are set once the whole copy is verified.
               keepOwners:
                 type: boolean
                 description: |-
@@ -351,7 +351,7 @@ spec:
                 description: 'With mode `cutover`: read from the sources in the dataset''s spec again.'
               abandonChanges:
                 type: boolean
-                description: 'With `undo`: go back although the old sources lack changes that were made since the cutover.'
+                description: 'With `undo`: return to the old sources even if they lack changes that were made since the cutover.'
               sourceLost:
                 type: boolean
                 description: |-
@@ -1093,7 +1093,7 @@ spec:
                 type: array
                 items:
                   type: string
-                description: What else a person should know about the outcome, or can do next. Each is one sentence.
+                description: Further facts about the outcome, or advice on what to do next. Each note is one sentence.
               problem:
                 type: object
                 properties:
@@ -1211,7 +1211,7 @@ spec:
                           type: integer
                           format: int64
                         outcome:
-                          description: What has become of the entries, such as `left out`.
+                          description: What happened to the entries, such as `left out`.
                           type: string
                         example:
                           description: The path of the first entry, and the message about it.
@@ -1219,10 +1219,10 @@ spec:
                         message:
                           type: string
                         remedy:
-                          description: What the user can do, unless the message or an earlier cause says that.
+                          description: What the user can do about it. Empty if the message or an earlier cause already says that.
                           type: string
                       x-kubernetes-preserve-unknown-fields: true
-                    description: The differences that the report names, grouped by their cause. Only the gravest few are here.
+                    description: The differences in the report, grouped by their cause. Only the few most serious causes are listed.
                   rowsRoot:
                     type: string
                     description: The root hash of the blocks that hold the full report.
@@ -1244,8 +1244,8 @@ spec:
                   remark:
                     type: string
                     description: |-
-                      For an operation that reads a copy: a remark for its result that names the copy's version and that version's
-                      time.
+                      Text to add to the result of an operation that reads a copy. It names the copy's version, and the time of that
+                      version.
                 description: The scan of the dataset's sources that the operation has requested.
                 x-kubernetes-preserve-unknown-fields: true
               lastScheduleTime:
@@ -1537,7 +1537,7 @@ spec:
                         type: integer
                         format: int64
                         description: The number of requests to the sources' SQS queues.
-                    description: The requests that a follower sends to the stores in 30 days without any change.
+                    description: The requests that a continuous sync sends to the stores in 30 days if nothing changes.
                     x-kubernetes-preserve-unknown-fields: true
                   archived:
                     type: object
@@ -1579,7 +1579,7 @@ spec:
                       `serverSide` would save.
                   suggestion:
                     type: string
-                    description: 'In a dry run: how much `through` would save, if a sample of the files shows that it pays.'
+                    description: 'In a dry run: how much `through` would save, if a sample of the files shows that it is worthwhile.'
                   reasons:
                     type: array
                     items:
@@ -1644,7 +1644,9 @@ spec:
                   savedBytes:
                     type: integer
                     format: int64
-                    description: 'In the result of a relay: how much less that is than the whole files that were written.'
+                    description: |-
+                      In the result of a relay: the size of the files that were written, minus the bytes that passed between the
+                      agents.
                   comparedBytes:
                     type: integer
                     format: int64
@@ -1669,18 +1671,20 @@ spec:
                     type: integer
                     format: int64
                     description: |-
-                      The removed files that belonged to a table whose commits no longer need them. They are counted only if there are
-                      too many removals.
+                      The removed files that belonged to a table, such as a Delta Lake table, whose commits no longer need them. They
+                      are counted only if the pass would otherwise exceed its limit on deletions.
                   doubtful:
                     type: integer
                     format: int64
                     description: |-
-                      The files that were removed from a table at the source but stay at the target, because there are too many of
-                      them and they may still be needed.
+                      The files whose removal is postponed: a table at the source has lost too many of them, and they may still be
+                      needed.
                   foreignInTables:
                     type: integer
                     format: int64
-                    description: Files inside tables and marked directories that the source lacks and Fluvial did not write.
+                    description: |-
+                      The files that only the target has, that Fluvial did not write, and that lie in a table or in a directory with a
+                      marker such as `_SUCCESS`.
                   removedForeign:
                     type: integer
                     format: int64
@@ -1701,7 +1705,9 @@ spec:
                   target:
                     type: integer
                     format: int64
-                    description: 'The entries that the target lists: the sum of `equal`, `copied`, `outdated`, `excluded`, `foreign` and `retained`.'
+                    description: |-
+                      The entries that the target lists: the sum of `equal`, `copied`, `outdated`, `excluded`, `foreign` and
+                      `retained`.
                   equal:
                     type: integer
                     format: int64
@@ -1737,7 +1743,9 @@ spec:
                   outdated:
                     type: integer
                     format: int64
-                    description: 'Of `leftOut` and `failed`: those in whose place the target has something, which may differ.'
+                    description: |-
+                      The entries counted in `leftOut` or `failed` for which the target has an entry at the same path, which may
+                      differ.
                   extraDirectories:
                     type: integer
                     format: int64
@@ -1746,7 +1754,7 @@ spec:
                     type: integer
                     format: int64
                     description: The entries whose copies lack some of their attributes, such as tags.
-                description: The entries at both ends after the last pass, by class. `report` lists those that differ.
+                description: Counts of the entries in the source and the target after the last pass. `report` lists those that differ.
                 x-kubernetes-preserve-unknown-fields: true
               sourceReport:
                 type: object
@@ -1783,7 +1791,7 @@ spec:
                           type: integer
                           format: int64
                         outcome:
-                          description: What has become of the entries, such as `left out`.
+                          description: What happened to the entries, such as `left out`.
                           type: string
                         example:
                           description: The path of the first entry, and the message about it.
@@ -1791,17 +1799,19 @@ spec:
                         message:
                           type: string
                         remedy:
-                          description: What the user can do, unless the message or an earlier cause says that.
+                          description: What the user can do about it. Empty if the message or an earlier cause already says that.
                           type: string
                       x-kubernetes-preserve-unknown-fields: true
-                    description: The differences that the report names, grouped by their cause. Only the gravest few are here.
+                    description: The differences in the report, grouped by their cause. Only the few most serious causes are listed.
                   rowsRoot:
                     type: string
                     description: The root hash of the blocks that hold the full report.
                   unsupportedHash:
                     type: string
                     description: A hash of the entries that a dataset cannot hold, which tells whether two reports have the same ones.
-                description: 'If the last pass read a copy and has a report of its own: what the source has and that copy lacks.'
+                description: |-
+                  The entries that the source has and that the last pass could not copy, because it read another copy which lacks
+                  them. Set only if the pass has a report of its own too.
                 x-kubernetes-preserve-unknown-fields: true
               follow:
                 type: object
@@ -1819,23 +1829,23 @@ spec:
                   passes:
                     type: integer
                     format: int64
-                    description: The number of passes that have ended. `failures` counts how many of the latest passes have failed in a row.
+                    description: The number of passes that have ended.
                   failures:
                     type: integer
                     format: int64
                     maximum: 4294967295
+                    description: How many of the latest passes have failed in a row.
                   seen:
                     type: string
                     description: Identifies the edits and rescans that the last pass covers.
                   seenChanges:
                     type: integer
                     format: int64
-                    description: |-
-                      The dataset's `listedChanges` when the last pass became due. `copiedChanges` is its value when the last complete
-                      pass began.
+                    description: The dataset's `listedChanges` when the last pass became due.
                   copiedChanges:
                     type: integer
                     format: int64
+                    description: The dataset's `listedChanges` when the last complete pass began.
                   fullPassTime:
                     type: string
                     format: date-time
@@ -1893,7 +1903,7 @@ spec:
                     description: The time since which full passes have found no changes.
                   wasNotified:
                     type: boolean
-                    description: Reported changes were copied since the last full pass.
+                    description: Whether changes that notifications reported have been copied since the last full pass.
                   polls:
                     type: object
                     properties:
@@ -1924,13 +1934,15 @@ spec:
                   lagBoundSeconds:
                     type: integer
                     format: int64
-                    description: The lag that applies for as long as a watch or polls report no change.
+                    description: |-
+                      The most that the mirror can be behind, in seconds, as long as a folder watch or the agents' polls report no
+                      change.
                   lagTime:
                     type: string
                     format: date-time
                     description: |-
-                      After watches or polls have stopped bounding the lag: the time from which the lag is counted, if it is later
-                      than `syncedTime`.
+                      The time from which the lag is counted once folder watches or polls no longer bound it. It applies only if it is
+                      later than `syncedTime`.
                 description: How far behind its source a followed mirror is.
                 x-kubernetes-preserve-unknown-fields: true
               targets:
@@ -2085,7 +2097,7 @@ spec:
                                 format: double
                             x-kubernetes-preserve-unknown-fields: true
                         idleMonth:
-                          description: The requests that a follower sends to the stores in 30 days without any change.
+                          description: The requests that a continuous sync sends to the stores in 30 days if nothing changes.
                           type: object
                           properties:
                             listings:
@@ -2156,7 +2168,7 @@ spec:
                             `serverSide` would save.
                           type: string
                         suggestion:
-                          description: 'In a dry run: how much `through` would save, if a sample of the files shows that it pays.'
+                          description: 'In a dry run: how much `through` would save, if a sample of the files shows that it is worthwhile.'
                           type: string
                         reasons:
                           description: Why this route was chosen, and why the others were not.
@@ -2209,7 +2221,9 @@ spec:
                           type: integer
                           format: int64
                         savedBytes:
-                          description: 'In the result of a relay: how much less that is than the whole files that were written.'
+                          description: |-
+                            In the result of a relay: the size of the files that were written, minus the bytes that passed between the
+                            agents.
                           type: integer
                           format: int64
                         comparedBytes:
@@ -2234,18 +2248,20 @@ spec:
                           format: int64
                         vacuumed:
                           description: |-
-                            The removed files that belonged to a table whose commits no longer need them. They are counted only if there are
-                            too many removals.
+                            The removed files that belonged to a table, such as a Delta Lake table, whose commits no longer need them. They
+                            are counted only if the pass would otherwise exceed its limit on deletions.
                           type: integer
                           format: int64
                         doubtful:
                           description: |-
-                            The files that were removed from a table at the source but stay at the target, because there are too many of
-                            them and they may still be needed.
+                            The files whose removal is postponed: a table at the source has lost too many of them, and they may still be
+                            needed.
                           type: integer
                           format: int64
                         foreignInTables:
-                          description: Files inside tables and marked directories that the source lacks and Fluvial did not write.
+                          description: |-
+                            The files that only the target has, that Fluvial did not write, and that lie in a table or in a directory with a
+                            marker such as `_SUCCESS`.
                           type: integer
                           format: int64
                         removedForeign:
@@ -2341,7 +2357,7 @@ spec:
                           items:
                             type: string
                         causes:
-                          description: The differences that the report names, grouped by their cause. Only the gravest few are here.
+                          description: The differences in the report, grouped by their cause. Only the few most serious causes are listed.
                           type: array
                           items:
                             description: The entries of a report that have one cause.
@@ -2354,7 +2370,7 @@ spec:
                                 type: integer
                                 format: int64
                               outcome:
-                                description: What has become of the entries, such as `left out`.
+                                description: What happened to the entries, such as `left out`.
                                 type: string
                               example:
                                 description: The path of the first entry, and the message about it.
@@ -2362,7 +2378,7 @@ spec:
                               message:
                                 type: string
                               remedy:
-                                description: What the user can do, unless the message or an earlier cause says that.
+                                description: What the user can do about it. Empty if the message or an earlier cause already says that.
                                 type: string
                             x-kubernetes-preserve-unknown-fields: true
                         rowsRoot:
@@ -2524,7 +2540,7 @@ spec:
                     type: array
                     items:
                       type: string
-                    description: The places that earlier passes failed to read. The next pass reads another place, if there is one.
+                    description: The sources and copies that earlier passes failed to read. The next pass reads a different one, if there is any.
                   lost:
                     type: object
                     properties:
@@ -2560,7 +2576,7 @@ spec:
                               type: integer
                               format: int64
                             outcome:
-                              description: What has become of the entries, such as `left out`.
+                              description: What happened to the entries, such as `left out`.
                               type: string
                             example:
                               description: The path of the first entry, and the message about it.
@@ -2568,17 +2584,17 @@ spec:
                             message:
                               type: string
                             remedy:
-                              description: What the user can do, unless the message or an earlier cause says that.
+                              description: What the user can do about it. Empty if the message or an earlier cause already says that.
                               type: string
                           x-kubernetes-preserve-unknown-fields: true
-                        description: The differences that the report names, grouped by their cause. Only the gravest few are here.
+                        description: The differences in the report, grouped by their cause. Only the few most serious causes are listed.
                       rowsRoot:
                         type: string
                         description: The root hash of the blocks that hold the full report.
                       unsupportedHash:
                         type: string
                         description: A hash of the entries that a dataset cannot hold, which tells whether two reports have the same ones.
-                    description: The files that a cutover goes back without, because no copy has them.
+                    description: The files that a cutover to an earlier version leaves out, because no copy has them.
                     x-kubernetes-preserve-unknown-fields: true
                   privateStores:
                     type: object
@@ -2590,7 +2606,7 @@ spec:
                             type: boolean
                           target:
                             type: boolean
-                        description: A choice among the two ends of a copy.
+                        description: Selects the source of a copy, its target, both or neither.
                         x-kubernetes-preserve-unknown-fields: true
                       errors:
                         type: array
@@ -2599,7 +2615,9 @@ spec:
                       time:
                         type: string
                         format: date-time
-                    description: The stores that the next pass leaves to the agents of their own clusters.
+                    description: |-
+                      The stores that an agent in another cluster could not reach. The next pass accesses each through the agent of
+                      the store's own cluster.
                     x-kubernetes-preserve-unknown-fields: true
                   nextTime:
                     type: string
@@ -2622,13 +2640,17 @@ spec:
                       scanned.
                   remark:
                     type: string
-                    description: 'For the result message of an undo: what happens to the mirror and the version that the dataset has left.'
+                    description: |-
+                      For an undo: text that is added to the result message. It names changes that were not copied back or could not
+                      be counted, and says what happens to the mirror and the version that the dataset stops using.
                   relocated:
                     type: boolean
                     description: The cutover has relocated its tables after the switch.
                   tookBack:
                     type: boolean
-                    description: The cutover has taken files back into the dataset that were written to the copy while it was the source.
+                    description: |-
+                      Whether the cutover has added files to the dataset that were written to the copy during an earlier time as the
+                      source.
                 description: What the controller remembers between the passes of an operation.
                 x-kubernetes-preserve-unknown-fields: true
               infos:

@@ -4707,7 +4707,7 @@ spec:
                 type: array
                 items:
                   type: string
-                description: What else a person should know about the outcome, or can do next. Each is one sentence.
+                description: Further facts about the outcome, or advice on what to do next. Each note is one sentence.
               problem:
                 type: object
                 properties:
@@ -4825,7 +4825,7 @@ spec:
                           type: integer
                           format: int64
                         outcome:
-                          description: What has become of the entries, such as `left out`.
+                          description: What happened to the entries, such as `left out`.
                           type: string
                         example:
                           description: The path of the first entry, and the message about it.
@@ -4833,10 +4833,10 @@ spec:
                         message:
                           type: string
                         remedy:
-                          description: What the user can do, unless the message or an earlier cause says that.
+                          description: What the user can do about it. Empty if the message or an earlier cause already says that.
                           type: string
                       x-kubernetes-preserve-unknown-fields: true
-                    description: The differences that the report names, grouped by their cause. Only the gravest few are here.
+                    description: The differences in the report, grouped by their cause. Only the few most serious causes are listed.
                   rowsRoot:
                     type: string
                     description: The root hash of the blocks that hold the full report.
@@ -4858,8 +4858,8 @@ spec:
                   remark:
                     type: string
                     description: |-
-                      For an operation that reads a copy: a remark for its result that names the copy's version and that version's
-                      time.
+                      Text to add to the result of an operation that reads a copy. It names the copy's version, and the time of that
+                      version.
                 description: The scan of the dataset's sources that the operation has requested.
                 x-kubernetes-preserve-unknown-fields: true
               lastScheduleTime:
@@ -5043,7 +5043,7 @@ spec:
                   type: object
                   properties:
                     claim:
-                      description: '`[NAMESPACE/]NAME[@REF]`.'
+                      description: The dataset that is mounted, as `[NAMESPACE/]NAME[@REF]`.
                       type: string
                     start:
                       description: The dataset's version when the process started.

@@ -228,7 +228,7 @@ spec:
                     description: '`local://DIR` or `pvc://CLAIM/DIR`.'
                   nodeName:
                     type: string
-                    description: 'With `local://`: the node.'
+                    description: The node that has the directory, if `path` is `local://DIR`.
                 description: Where Fluid's backup of a dataset's metadata is.
               owner:
                 type: object
@@ -407,7 +407,9 @@ spec:
                       description: 'Only caches have the version: no source and no copy does.'
                       type: boolean
                     awaitedScan:
-                      description: The request for the scan that must show whether the sources still have the version, before its last cache goes.
+                      description: |-
+                        The number of the scan request that must be answered before the version's last cache is removed. That scan shows
+                        whether the sources still have the version.
                       type: integer
                       format: int64
                     restorePoint:
@@ -424,8 +426,8 @@ spec:
                           format: date-time
                         extendedTime:
                           description: |-
-                            A later time from which `keepSeconds` counts: that of an adoption, or that of the next restore point if the ones
-                            in between are gone.
+                            If set, `keepSeconds` counts from this time instead of `supersededTime`. It is the time of an adoption, or of
+                            the next restore point once those in between are gone.
                           type: string
                           format: date-time
                         keepSeconds:
@@ -472,7 +474,7 @@ spec:
                                   type: string
                               x-kubernetes-preserve-unknown-fields: true
                           otherInputs:
-                            description: The places that a reported run has read, and that belong to no dataset.
+                            description: The input locations of a reported run that belong to no dataset.
                             type: array
                             items:
                               type: string
@@ -484,7 +486,7 @@ spec:
                             description: The job has failed or was cancelled.
                             type: boolean
                           reported:
-                            description: A client has reported the run, and Fluvial has not seen it.
+                            description: The run took place outside Fluvial, and is known only because a client has reported it.
                             type: boolean
                         x-kubernetes-preserve-unknown-fields: true
                     inherits:
@@ -492,13 +494,13 @@ spec:
                       type: object
                       properties:
                         versions:
-                          description: Their numbers, in ascending order.
+                          description: The numbers of those versions, in ascending order.
                           type: array
                           items:
                             type: integer
                             format: int64
                         truncated:
-                          description: Older ones have been dropped, because there were too many.
+                          description: Older versions have been dropped from the list, because there were too many.
                           type: boolean
                       x-kubernetes-preserve-unknown-fields: true
                     comparedWith:
@@ -534,7 +536,9 @@ spec:
                 type: integer
                 format: int64
                 maximum: 4294967295
-                description: How often files were found rewritten with the same size and time. It makes their ETags change nonetheless.
+                description: |-
+                  A number that grows whenever files are found rewritten without a change of size or time. It makes the ETags of
+                  the files change even so.
               earlierUids:
                 type: array
                 items:
@@ -606,7 +610,7 @@ spec:
                   type: object
                   properties:
                     kind:
-                      description: '`source`, `home`, `mirror` or `cache`.'
+                      description: 'What holds the files: `source`, `home` (a copy), `mirror` (a copy that a sync updates) or `cache`.'
                       type: string
                     cluster:
                       type: string
@@ -622,7 +626,7 @@ spec:
                       description: Which grant is missing.
                       type: string
                   x-kubernetes-preserve-unknown-fields: true
-                description: The places that hold the dataset's files although its namespace is not granted them.
+                description: The sources, copies and caches that hold the dataset's files, but are not granted to its namespace.
               scannedTime:
                 type: string
                 format: date-time
@@ -647,7 +651,9 @@ spec:
                 type: array
                 items:
                   type: string
-                description: The requests for a scan that the clusters with a cache are making, and that have been counted.
+                description: |-
+                  The current scan requests of the clusters that cache the dataset. They are recorded so that each is counted only
+                  once.
               sourceChanges:
                 type: integer
                 format: int64
@@ -663,7 +669,7 @@ spec:
               reportedChanges:
                 type: array
                 items:
-                  description: The change notifications that were counted together as one step of `sourceChanges`.
+                  description: The paths named by a batch of change notifications. Each batch increases the dataset's `sourceChanges` by one.
                   type: object
                   properties:
                     number:
@@ -705,7 +711,9 @@ spec:
                     description: The version whose tables are being read.
                   rescanHandled:
                     type: string
-                    description: The last `fluvial.io/rescan-requested` of a user after which the tables were read.
+                    description: |-
+                      The last rescan request of a user for which the tables have been read, as the value of
+                      `fluvial.io/rescan-requested`.
                   problem:
                     type: string
                     description: Why the tables cannot be read at present.
@@ -757,7 +765,7 @@ spec:
                                 type: string
                             x-kubernetes-preserve-unknown-fields: true
                         otherInputs:
-                          description: The places that a reported run has read, and that belong to no dataset.
+                          description: The input locations of a reported run that belong to no dataset.
                           type: array
                           items:
                             type: string
@@ -769,7 +777,7 @@ spec:
                           description: The job has failed or was cancelled.
                           type: boolean
                         reported:
-                          description: A client has reported the run, and Fluvial has not seen it.
+                          description: The run took place outside Fluvial, and is known only because a client has reported it.
                           type: boolean
                       x-kubernetes-preserve-unknown-fields: true
                     awaitedScan:
@@ -812,7 +820,7 @@ spec:
                           type: integer
                           format: int64
                         outcome:
-                          description: What has become of the entries, such as `left out`.
+                          description: What happened to the entries, such as `left out`.
                           type: string
                         example:
                           description: The path of the first entry, and the message about it.
@@ -820,10 +828,10 @@ spec:
                         message:
                           type: string
                         remedy:
-                          description: What the user can do, unless the message or an earlier cause says that.
+                          description: What the user can do about it. Empty if the message or an earlier cause already says that.
                           type: string
                       x-kubernetes-preserve-unknown-fields: true
-                    description: The differences that the report names, grouped by their cause. Only the gravest few are here.
+                    description: The differences in the report, grouped by their cause. Only the few most serious causes are listed.
                   rowsRoot:
                     type: string
                     description: The root hash of the blocks that hold the full report.
@@ -1001,7 +1009,9 @@ spec:
                   scan:
                     type: integer
                     format: int64
-                    description: The request waits until the dataset's `scansAnswered` reaches this value.
+                    description: |-
+                      The number of the scan that the removal waits for. It waits until the dataset's `scansAnswered` reaches this
+                      value.
                   requestedTime:
                     type: string
                     format: date-time
@@ -1012,7 +1022,7 @@ spec:
                     type: array
                     items:
                       type: string
-                    description: 'With a refusal: the Storages whose copies must be verified before the request is repeated.'
+                    description: If the request was refused, the Storages whose copies must be verified before it is repeated.
                   isAll:
                     type: boolean
                     description: The request removes all of the dataset's files on purpose, so no other copy has to remain.
@@ -1033,12 +1043,14 @@ spec:
                   approvedTime:
                     type: string
                     format: date-time
-                    description: 'With `checkOnly`: when all checks had passed.'
+                    description: When all checks had passed. Set only for a request with `checkOnly`.
                 description: A request to remove copies, which is being checked or was refused.
                 x-kubernetes-preserve-unknown-fields: true
               writesNoticed:
                 type: string
-                description: The write state that writable mounts had reported when `sourceChanges` last counted a write.
+                description: |-
+                  The write state that writable mounts had reported when `sourceChanges` last counted a write. A different state
+                  means that they have written since.
               firstSync:
                 type: string
                 description: The uid of the sync that will create the first version, so that the first scan need not query each object.
@@ -1110,8 +1122,8 @@ spec:
                       type: boolean
                     kept:
                       description: |-
-                        The roots of the versions that the copy keeps. Such a version is read from the copy's own files together with
-                        the files that were set aside.
+                        The manifest roots of the earlier versions that the copy keeps. They are read from the copy's current files,
+                        together with the old files that syncs have set aside instead of deleting them.
                       type: array
                       items:
                         type: string
@@ -1120,7 +1132,9 @@ spec:
                       type: integer
                       format: int64
                     keeping:
-                      description: The state of the earlier versions that a copy keeps, and of the work on them.
+                      description: |-
+                        The state of the earlier versions that a copy keeps, and of the work on them. To keep a version, a pass sets aside
+                        the files that it replaces or removes.
                       type: object
                       properties:
                         area:
@@ -1132,7 +1146,9 @@ spec:
                           items:
                             type: string
                         needsCleanup:
-                          description: The copy may have set-aside files that no version needs, although `writtenFor` does not say so.
+                          description: |-
+                            Requests a clean-up of the set-aside files even if `writtenFor` shows no need for one, for example after a path
+                            was erased from the history.
                           type: boolean
                         damaged:
                           description: The roots of the kept versions that have lost files, each with the path of one lost file.
@@ -1141,18 +1157,22 @@ spec:
                             type: string
                         lacking:
                           description: |-
-                            The tagged versions whose files the copy was found not to have, each with the roots that the copy had at that
-                            time.
+                            Records comparisons that need not be repeated. Each key is the root of a tagged version, and its value lists the
+                            roots of this copy that were found to lack that version's files.
                           type: object
                           additionalProperties:
                             type: array
                             items:
                               type: string
                         fillsStorage:
-                          description: The mirror is the whole Storage, so nothing can be set aside.
+                          description: |-
+                            Whether the mirror occupies the whole Storage. There is then no directory beside it for set-aside files, so it
+                            keeps no earlier versions.
                           type: boolean
                         restored:
-                          description: The last sync to the mirror named a version. Rules and drains do not update it, unless a rule names its path.
+                          description: |-
+                            Whether the last sync asked for a specific version. CopyRules and drains then leave the mirror at that version,
+                            unless a rule names its path.
                           type: boolean
                         isFormerSource:
                           description: |-
@@ -1211,8 +1231,8 @@ spec:
                           x-kubernetes-preserve-unknown-fields: true
                         excludedAsSource:
                           description: |-
-                            Set for a mirror that was once the dataset's source: the paths that did not belong to the dataset then. At the
-                            next cutover, files at other paths become part of the dataset again, even if Fluvial did not write them.
+                            The paths that were excluded from the dataset while this mirror was its source; absent if it never was. The next
+                            cutover includes all other files, even those that Fluvial did not write.
                           type: array
                           items:
                             type: string
@@ -1239,12 +1259,14 @@ spec:
                       properties:
                         counter:
                           description: |-
-                            Increases with each pass, and with each change of the copy's role or tags. The counter in the stored claim is
-                            never higher.
+                            A counter that increases with each pass, and with each change of the copy's role or tags. The ownership record
+                            in the Storage (the claim) holds the same or an earlier value.
                           type: integer
                           format: int64
                         recorded:
-                          description: A hash of the role and tags in the stored claim; empty for a copy without tags.
+                          description: |-
+                            A hash of the copy's role and tags as the ownership record in the Storage (the claim) has them. Empty for a copy
+                            without tags.
                           type: string
                         writing:
                           description: The update of the claim that an agent is currently writing.
@@ -1257,26 +1279,30 @@ spec:
                               type: string
                           x-kubernetes-preserve-unknown-fields: true
                         unconfirmed:
-                          description: The hub was restored, and has not checked the stored claim yet. Nothing is written to the copy until it has.
+                          description: |-
+                            Whether the hub was restored from a snapshot and has yet to check the copy's ownership record in the Storage.
+                            Nothing is written to the copy until then.
                           type: boolean
                         conflict:
                           description: Why the dataset no longer owns the copy. Nothing is written to the copy until it is taken over.
                           type: string
                         caughtUp:
                           description: |-
-                            The conflict arose because the copy was ahead of a restored hub, and the hub has since read the copy's newer
-                            description.
+                            Whether a restored hub has read the copy's newer description from the Storage, after it found the copy ahead of
+                            its own records and reported that as `conflict`.
                           type: boolean
                         hasReturned:
                           description: |-
-                            The copy's Storage had an outage, and may have come back with older contents. The stored claim must still be
-                            checked.
+                            Whether the copy's ownership record must be checked, because its Storage had an outage and may have come back
+                            with older contents.
                           type: boolean
                         takenOver:
-                          description: A user has taken over the copy, and the stored claim has not been updated yet.
+                          description: Whether a user has taken over the copy, and its ownership record in the Storage has yet to be updated.
                           type: boolean
                         changedAt:
-                          description: The counter of the last pass that is known to have had files to write or to compare.
+                          description: |-
+                            The value of `counter` at the last pass that may have changed the copy, because it had files to write or to
+                            compare.
                           type: integer
                           format: int64
                         description:
@@ -1356,7 +1382,7 @@ spec:
                                   format: int64
                                   maximum: 4294967295
                                 attempt:
-                                  description: A hash of the circumstances of the failed write. When they change, the write is retried at once.
+                                  description: A hash of the circumstances of the failed write. When they change, the write is retried immediately.
                                   type: string
                                 retryTime:
                                   description: When the write is retried. Unset once that time has passed.
@@ -1379,8 +1405,8 @@ spec:
                       properties:
                         counts:
                           description: |-
-                            The entries of a source and of its copy after a pass. An entry is anything but a directory: a file, a link, a special
-                            file or a key. A directory that could not be read or made counts as one entry too.
+                            The entries of a source and of its copy after a pass. An entry is anything but a directory: a file, a link, a
+                            special file or a key. A directory that could not be read or made counts as one entry too.
                           type: object
                           properties:
                             source:
@@ -1388,7 +1414,9 @@ spec:
                               type: integer
                               format: int64
                             target:
-                              description: 'The entries that the target lists: the sum of `equal`, `copied`, `outdated`, `excluded`, `foreign` and `retained`.'
+                              description: |-
+                                The entries that the target lists: the sum of `equal`, `copied`, `outdated`, `excluded`, `foreign` and
+                                `retained`.
                               type: integer
                               format: int64
                             equal:
@@ -1424,7 +1452,9 @@ spec:
                               type: integer
                               format: int64
                             outdated:
-                              description: 'Of `leftOut` and `failed`: those in whose place the target has something, which may differ.'
+                              description: |-
+                                The entries counted in `leftOut` or `failed` for which the target has an entry at the same path, which may
+                                differ.
                               type: integer
                               format: int64
                             extraDirectories:
@@ -1444,18 +1474,20 @@ spec:
                           description: The root of the pass's report.
                           type: string
                         sourceRowsRoot:
-                          description: 'If the pass read another copy: the root of the report that names what the source has and both copies lack.'
+                          description: |-
+                            The root of the report that lists the source's entries which are missing from this copy and from the copy that
+                            it was made from. Empty if the pass read the source itself.
                           type: string
                         inheritedLosses:
                           description: |-
-                            If the pass read another copy: the attributes that were lost on the way there, counted by the root of the report
-                            that names them.
+                            Counts the file attributes that were already lost in the copy from which this one was made. Each key is the root
+                            of the report that lists them.
                           type: object
                           additionalProperties:
                             type: integer
                             format: int64
                         isOutdated:
-                          description: A later pass has found changes, and stopped before it made them.
+                          description: Whether these counts are out of date, because a later pass found changes and stopped before it copied them.
                           type: boolean
                       x-kubernetes-preserve-unknown-fields: true
                   x-kubernetes-preserve-unknown-fields: true
@@ -1468,7 +1500,7 @@ spec:
                     uri:
                       type: string
                     reason:
-                      description: '`StorageDeleted`, or `InUse` if the place belongs to another dataset or fleet.'
+                      description: 'Why the copy was dropped: `StorageDeleted`, or `InUse` if its directory belongs to another dataset or fleet.'
                       type: string
                     message:
                       type: string
@@ -1477,7 +1509,9 @@ spec:
               syncedClaims:
                 type: array
                 items:
-                  description: A claim that the dataset has been synced into. It is no copy, since its application goes on to change it.
+                  description: |-
+                    A PersistentVolumeClaim that the dataset has been synced into. It does not count as a copy, because the application
+                    that uses it may change its files.
                   type: object
                   properties:
                     cluster:
@@ -1485,13 +1519,15 @@ spec:
                     uri:
                       type: string
                     root:
-                      description: The manifest of the files that the last finished pass has left in the claim.
+                      description: The manifest root of the files that the last finished pass left in the claim.
                       type: string
                     writer:
-                      description: The agent's process that may have written further files since then.
+                      description: The agent process that may have written more files to the claim since the last finished pass.
                       type: string
                     mayHaveLeftovers:
-                      description: Such a process has ended, so files that look foreign may be those of an unfinished pass.
+                      description: |-
+                        An agent process ended during a pass. Files that Fluvial does not seem to have written may then be left over
+                        from that pass.
                       type: boolean
                   x-kubernetes-preserve-unknown-fields: true
                 description: The latest PersistentVolumeClaims that the dataset was synced into, newest first.
@@ -1548,7 +1584,9 @@ spec:
                   previous:
                     type: integer
                     format: int64
-                    description: The version before `version`, unless a user has accepted `version` with a sync or a cutover.
+                    description: |-
+                      The version that the copies had before `version`. It is 0 if a user has accepted `version` by running a sync or
+                      a cutover.
                   files:
                     type: integer
                     format: int64
@@ -1575,7 +1613,9 @@ spec:
                   awaitedScan:
                     type: integer
                     format: int64
-                    description: A new rule can be met only after the dataset's `scansAnswered` has reached this value.
+                    description: |-
+                      The number of the scan that a new rule waits for. The rule counts as met only after the dataset's
+                      `scansAnswered` has reached this value.
                   tasks:
                     type: array
                     items:
@@ -1637,7 +1677,9 @@ spec:
                           type: string
                           format: date-time
                       x-kubernetes-preserve-unknown-fields: true
-                    description: The rules and drains that seem to need a user. They count as stalled once that has lasted a few seconds.
+                    description: |-
+                      The rules and drains that seem unable to continue without a user's action. They count as stalled once that has
+                      lasted a few seconds.
                   scanTime:
                     type: string
                     format: date-time
