@@ -57,7 +57,7 @@ impl Bed {
             options: BTreeMap::new(),
             secrets: BTreeMap::new(),
             filter: Default::default(),
-            is_home: false,
+            is_folder_copy: false,
             keeps_links: false,
             folder_access: Default::default(),
             identity: None,

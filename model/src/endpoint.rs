@@ -41,8 +41,8 @@ pub struct Endpoint {
     pub filter: SourceFilter,
     /// Whether the location is a dataset's copy in a file system. It is false for a user's source, and for a copy in an
     /// object store.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub is_home: bool,
+    #[serde(rename = "is_home", default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_folder_copy: bool,
     /// Whether listings include the symbolic links that are absolute or lead out of the tree. Without this flag, older
     /// agents and the option `skip_unsupported` leave such links out.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -155,7 +155,7 @@ impl Endpoint {
             options,
             secrets,
             filter,
-            is_home: false,
+            is_folder_copy: false,
             keeps_links: false,
             version: None,
             identity: None,
@@ -311,7 +311,7 @@ pub fn storage_endpoint(storage: &Storage, uri: Uri) -> Endpoint {
         options: dialect::options(uri.scheme(), &storage.spec.options),
         secrets: secrets(uri.scheme(), &storage.spec.encrypt_options, "default", false),
         filter: Default::default(),
-        is_home: false,
+        is_folder_copy: false,
         keeps_links: false,
         folder_access: Default::default(),
         version: None,
@@ -326,7 +326,7 @@ pub(crate) fn copy_endpoint(copy: &DatasetCopy, storage: &Storage) -> Option<End
         return None;
     }
     let uri = Uri::parse(&copy.uri).ok()?;
-    Some(Endpoint { is_home: !uri.is_object_store(), ..storage_endpoint(storage, uri) })
+    Some(Endpoint { is_folder_copy: !uri.is_object_store(), ..storage_endpoint(storage, uri) })
 }
 
 /// The mounts of a dataset, as an agent opens them. Secrets come from the dataset's own namespace, or after a
@@ -340,7 +340,7 @@ pub fn mount_endpoints(dataset: &Dataset) -> Vec<Endpoint> {
         options: dialect::options(uri.scheme(), &mount.options),
         filter: mount.filter(),
         identity: Identity::asked(&uri, &mount.options, || source_borrower(&dataset.metadata, dataset)),
-        is_home: false,
+        is_folder_copy: false,
         keeps_links: !uri.is_object_store() && fluvial_kinds::locations::is_registered(&dataset.metadata),
         folder_access: Default::default(),
         version: None,

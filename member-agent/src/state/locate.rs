@@ -56,7 +56,7 @@ pub fn location_for(
     let mut location =
         Location { options: endpoint.options.clone(), context: context.clone(), ..Location::new(uri.clone()) };
     location.selection.filter.clone_from(&endpoint.filter);
-    location.selection.is_home = endpoint.is_home;
+    location.selection.is_folder_copy = endpoint.is_folder_copy;
     location.selection.keeps_links = endpoint.keeps_links;
     location.selection.version = endpoint.version.as_ref().map(|version| (version.root, version.area.to_string()));
     location.selection.is_damaged = endpoint.version.as_ref().is_some_and(|version| version.is_damaged);
@@ -201,7 +201,7 @@ mod tests {
             options: BTreeMap::from([("region".to_owned(), "eu".to_owned())]),
             secrets: BTreeMap::from([("access_key_id".to_owned(), reference)]),
             filter: Default::default(),
-            is_home: false,
+            is_folder_copy: false,
             keeps_links: false,
             folder_access: Default::default(),
             identity: None,

@@ -36,7 +36,7 @@ impl SourceMount {
     pub fn open(&self) -> Result<OpenMount, TransferError> {
         let backend: Arc<dyn Reader> = match self.location.split()? {
             (scheme, rest) if has_s3_api(scheme) => Arc::new(Objects::s3(&self.location, rest)?.or_single_object()),
-            ("file", rest) if self.location.selection.is_home => {
+            ("file", rest) if self.location.selection.is_folder_copy => {
                 Arc::new(LocalBackend::open(&self.location, rest)?.skipping(true))
             }
             ("file", rest) => Arc::new(LocalBackend::open(&self.location, rest)?.with_acls(true)),

@@ -207,6 +207,6 @@ async fn an_acls_mask_does_not_become_the_groups_rights() {
     copy(job("1", local(&bench.path("s")), home.clone()), bench.context()).await.unwrap();
     let mode = |path| fs::metadata(bench.path("storage/t").join(path)).unwrap().permissions().mode() & 0o777;
     assert_eq!([".", "dir", "dir/file"].map(mode), [0o710, 0o750, 0o740]);
-    home.selection.is_home = true;
+    home.selection.is_folder_copy = true;
     assert_eq!(list(&home).await.unwrap().directories, ["dir:750"]);
 }

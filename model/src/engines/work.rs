@@ -84,7 +84,7 @@ impl EngineMount {
                 path,
                 uri: Uri::engine(),
                 filter: mount.filter(),
-                is_home: false,
+                is_folder_copy: false,
                 keeps_links: false,
                 folder_access: Default::default(),
                 version: None,

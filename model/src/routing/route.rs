@@ -267,7 +267,8 @@ pub fn refreshed_sources(
     candidates.retain(|endpoints| endpoints.len() == assigned.len() && assigned.iter().zip(endpoints).all(is_same));
     // Several candidates can match, because the same URI may exist on two servers and a mirror may also be the source.
     // The closest match is taken.
-    let distance = |(old, new): (&Endpoint, &Endpoint)| (old.server() != new.server(), old.is_home != new.is_home);
+    let distance =
+        |(old, new): (&Endpoint, &Endpoint)| (old.server() != new.server(), old.is_folder_copy != new.is_folder_copy);
     let closest = candidates.into_iter().min_by_key(|endpoints| assigned.iter().zip(endpoints).map(distance).max())?;
     Some(assigned.iter().zip(closest).map(|(old, new)| Endpoint { version: old.version.clone(), ..new }).collect())
 }

@@ -41,7 +41,7 @@ pub fn work(cluster: &str, dataset: u64, version: u64) -> Work {
             BTreeMap::new()
         },
         filter: Default::default(),
-        is_home: false,
+        is_folder_copy: false,
         keeps_links: false,
         folder_access: Default::default(),
         identity: None,

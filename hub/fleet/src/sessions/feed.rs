@@ -364,7 +364,7 @@ mod tests {
             options: BTreeMap::new(),
             secrets: [("secret_access_key".to_owned(), reference)].into(),
             filter: Default::default(),
-            is_home: false,
+            is_folder_copy: false,
             keeps_links: false,
             folder_access: Default::default(),
             identity: None,

@@ -103,7 +103,7 @@ impl Core {
         check: &FolderCheck,
         sources: &[Endpoint],
     ) -> Result<Vec<SourceFolder>, WorkError> {
-        let is_folder = |source: &&Endpoint| source.uri.is_folder() && !source.is_home;
+        let is_folder = |source: &&Endpoint| source.uri.is_folder() && !source.is_folder_copy;
         let uris = sources.iter().filter(is_folder).map(|source| source.uri.clone()).collect();
         self.identify_folders(check, uris).await
     }

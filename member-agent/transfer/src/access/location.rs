@@ -44,7 +44,8 @@ pub struct Selection {
     pub nested: Vec<String>,
     /// Whether the location is one of its dataset's copies in a Storage. The copy's manifest then determines the files
     /// and modes, so inherited ACLs and other people's special files are ignored.
-    pub is_home: bool,
+    #[serde(rename = "is_home")]
+    pub is_folder_copy: bool,
     /// Whether to list symbolic links that are absolute or lead out of the tree, even with the option
     /// `skip_unsupported`. Older agents also need this flag to list them.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
@@ -176,7 +177,7 @@ impl Location {
     /// Whether links that are absolute or leave the tree are listed like any other. `skip_unsupported` leaves them out
     /// of a dataset's versions.
     pub(crate) fn keeps_links(&self) -> Result<bool, TransferError> {
-        Ok(self.selection.keeps_links || self.selection.is_home || !self.flag("skip_unsupported")?)
+        Ok(self.selection.keeps_links || self.selection.is_folder_copy || !self.flag("skip_unsupported")?)
     }
 
     /// Whether the option `metadata` says to take all file metadata from listings.

@@ -97,7 +97,7 @@ impl LocalBackend {
             needs_readable: location.selection.needs_readable,
             reads_acls: false,
             keeps_links: location.keeps_links()?,
-            reports_losses: location.selection.reports_losses && !location.selection.is_home,
+            reports_losses: location.selection.reports_losses && !location.selection.is_folder_copy,
             protected: Protected::default(),
             folder_access: location.selection.folder_access.clone(),
         };

@@ -109,8 +109,8 @@ impl Sftp {
         backend.own_name = location.file_name()?.or(own_name);
         backend.view.reports_unreadable = true;
         backend.view.needs_readable = location.selection.needs_readable;
-        backend.view.skips_unsupported |= location.selection.is_home;
-        backend.view.settles = !location.selection.is_home;
+        backend.view.skips_unsupported |= location.selection.is_folder_copy;
+        backend.view.settles = !location.selection.is_folder_copy;
         Ok(backend)
     }
 

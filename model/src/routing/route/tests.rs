@@ -30,7 +30,7 @@ fn source(cluster: &str, uri: &str) -> Source {
         secrets: BTreeMap::new(),
         filter: Default::default(),
         identity: None,
-        is_home: false,
+        is_folder_copy: false,
         keeps_links: false,
         folder_access: Default::default(),
         version: None,

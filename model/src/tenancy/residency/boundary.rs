@@ -86,8 +86,9 @@ impl<'a> Boundary<'a> {
         let author_boundary = Boundary::of(self.scope.grants, self.clusters, &dataset.metadata);
         if author_boundary.is_confined() || !self.scope.grants.is_open() {
             let spec_mounts = dataset.spec.readable_mounts();
-            let is_named =
-                |endpoint: &&mut Endpoint| !endpoint.is_home && spec_mounts.iter().any(|(_, uri)| *uri == endpoint.uri);
+            let is_named = |endpoint: &&mut Endpoint| {
+                !endpoint.is_folder_copy && spec_mounts.iter().any(|(_, uri)| *uri == endpoint.uri)
+            };
             endpoints.into_iter().filter(is_named).for_each(|endpoint| author_boundary.confine(cluster, endpoint));
         }
     }

@@ -34,7 +34,7 @@ fn reaches(nearby: &preconditions::NearbyPlace, secrets: &Secrets, context: &Tra
 /// not write into the folders that it reads.
 fn default_preconditions(work: &MigrateWork) -> Preconditions {
     let folders =
-        work.sources.iter().filter(|source| source.uri.is_folder() && !source.is_home && work.relay.is_none());
+        work.sources.iter().filter(|source| source.uri.is_folder() && !source.is_folder_copy && work.relay.is_none());
     let nearby = |source: &Endpoint| preconditions::NearbyPlace {
         owner: format!("the dataset's source {}", source.uri),
         endpoint: Some(source.clone()),

@@ -127,7 +127,7 @@ struct Candidates {
 /// Whether `source` is unusable because the sync keeps file owners and `source` is a copy in a folder. The owners there
 /// may be those of the agent that wrote the copy, rather than the original ones.
 fn lacks_owners(state: &State<'_>, source: &Source) -> bool {
-    state.inputs.operation.spec.copy.keep_owners && source.endpoints.iter().any(|endpoint| endpoint.is_home)
+    state.inputs.operation.spec.copy.keep_owners && source.endpoints.iter().any(|endpoint| endpoint.is_folder_copy)
 }
 
 /// Lists what a sync to `uri` could read, split into the dataset's own sources and its other copies.

@@ -152,7 +152,7 @@ fn is_as_good(state: &State<'_>, source: &Source, target: &Storage) -> bool {
 /// Whether objects would lose their content types, metadata and tags if they were read from `copy`, which is the case
 /// when a copy in a directory lies between two object stores.
 pub(crate) fn loses_attributes(state: &State<'_>, copy: &[Endpoint], target: &Storage) -> bool {
-    copy.iter().any(|endpoint| endpoint.is_home)
+    copy.iter().any(|endpoint| endpoint.is_folder_copy)
         && sites::endpoint_of(target).is_some_and(|endpoint| endpoint.uri.is_object_store())
         && state.inputs.dataset.is_some_and(Dataset::has_object_attributes)
 }

@@ -24,7 +24,7 @@ pub(crate) fn chosen(
     let operation = state.inputs.operation;
     let named = &operation.spec.through;
     let through = if operation.fans_out() { route::through_for(named, Some(target)) } else { named };
-    let source = sources.first().filter(|source| !source.endpoints.iter().any(|endpoint| endpoint.is_home))?;
+    let source = sources.first().filter(|source| !source.endpoints.iter().any(|endpoint| endpoint.is_folder_copy))?;
     (!through.is_empty()).then(|| relayed_route(state, prices, through, source, target))
 }
 
@@ -86,7 +86,7 @@ pub(crate) fn suggestion(
         && !spec.copy.server_side
         && spec.copy.restore_archived.is_none()
         && direct.relay.is_none()
-        && direct.source.endpoints.iter().all(|endpoint| !endpoint.is_home);
+        && direct.source.endpoints.iter().all(|endpoint| !endpoint.is_folder_copy);
     if !could_relay {
         return None;
     }
