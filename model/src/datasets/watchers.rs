@@ -14,7 +14,7 @@ use crate::uri::Uri;
 /// The inputs for planning watches: a dataset, its status in this reconcile, and the fleet's Storages and clusters.
 pub(crate) struct Watchers<'a> {
     pub(crate) dataset: &'a Dataset,
-    pub(crate) known: &'a DatasetStatus,
+    pub(crate) dataset_status: &'a DatasetStatus,
     pub(crate) storages: &'a BTreeMap<String, Storage>,
     pub(crate) clusters: &'a BTreeMap<String, Cluster>,
 }
@@ -41,9 +41,9 @@ impl<'a> Watchers<'a> {
     /// The cluster that watches the sources, which is the one that scanned them. `None` if the spec has changed since
     /// that scan, an engine serves the sources, or the agent is too old to watch.
     fn reader(&self) -> Option<String> {
-        let is_scanned_directly = self.known.observed_generation == self.dataset.metadata.generation
-            && !self.known.engines.iter().any(|engine| engine.source);
-        self.known.source_cluster.clone().filter(|cluster| is_scanned_directly && self.can_watch(cluster))
+        let is_scanned_directly = self.dataset_status.observed_generation == self.dataset.metadata.generation
+            && !self.dataset_status.engines.iter().any(|engine| engine.source);
+        self.dataset_status.source_cluster.clone().filter(|cluster| is_scanned_directly && self.can_watch(cluster))
     }
 
     /// The watch on the sources that `is_wanted` selects. `None` if it selects none.
@@ -66,7 +66,7 @@ impl<'a> Watchers<'a> {
     pub(crate) fn mirrors(&self, follower: &DataMigrate, status: &'a DataMigrateStatus) -> Option<Vec<Mirror<'a>>> {
         let mirror = |name: &str, plan: Option<&'a MigratePlan>| {
             let (storage, plan) = self.storages.get(name).zip(plan)?;
-            let copy = self.known.homes.iter().find(|copy| copy.is_in(storage) && copy.uri == plan.to_uri)?;
+            let copy = self.dataset_status.homes.iter().find(|copy| copy.is_in(storage) && copy.uri == plan.to_uri)?;
             Some(Mirror { copy, storage, executor: &plan.executor })
         };
         if !follower.fans_out() {
@@ -74,7 +74,8 @@ impl<'a> Watchers<'a> {
         }
         // A follower with several targets plans again in each round. Its mirrors are found without the plans, so that
         // the polls are not interrupted.
-        let mirror_copies = self.known.homes.iter().filter(|copy| copy.mirror && !self.dataset.has_source_in(copy));
+        let mirror_copies =
+            self.dataset_status.homes.iter().filter(|copy| copy.mirror && !self.dataset.has_source_in(copy));
         let mut mirrors = Vec::new();
         for name in follower.targets() {
             let storage = self.storages.get(name)?;

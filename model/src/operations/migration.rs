@@ -139,13 +139,13 @@ fn refuse_or_wait(state: &mut State<'_>, dataset: &Dataset) -> Option<Next> {
         return Some(state.fail(Reason::NotWritable, &why));
     }
     let needs_sources = state.action.sync().follow.is_some() || operation.spec.mode == MigrateMode::Cutover;
-    if needs_sources && let Some(rollback) = &state.known.rollback {
+    if needs_sources && let Some(rollback) = &state.dataset_status.rollback {
         let message = format!("waiting until the dataset's rollback to version {} is released", rollback.version);
         return Some(state.wait(message));
     }
 
     // Two kinds of pass list the sources themselves, and so do not wait for a scan.
-    let reads_sources = operation.spec.version.is_empty() && state.known.rollback.is_none();
+    let reads_sources = operation.spec.version.is_empty() && state.dataset_status.rollback.is_none();
     let is_real_sync = matches!(state.action, MigrateAction::Sync(_)) && !operation.spec.common.dry_run;
     if is_real_sync && reads_sources && rescan::reading_metadata_since(dataset).is_some() {
         // The first scan is waiting for this sync to read the objects' metadata, so the pass creates the first version.
@@ -156,8 +156,8 @@ fn refuse_or_wait(state: &mut State<'_>, dataset: &Dataset) -> Option<Next> {
         return None;
     }
 
-    let is_spec_unscanned = state.known.observed_generation != dataset.metadata.generation;
-    if (reads_sources && is_spec_unscanned) || state.known.root.is_none() {
+    let is_spec_unscanned = state.dataset_status.observed_generation != dataset.metadata.generation;
+    if (reads_sources && is_spec_unscanned) || state.dataset_status.root.is_none() {
         state.awaits_listing = reads_sources;
         return Some(location_sync::await_listing(state));
     }

@@ -98,7 +98,8 @@ fn inherited_losses(state: &State<'_>, work: &MigrateWork, result: &PassResult) 
             && copy.uri != work.target.uri.to_string()
             && matches!(&work.sources[..], [only_source] if only_source.place(&copy.cluster) == copy.place())
     };
-    let Some(source_account) = state.known.homes.iter().find(was_read).and_then(|copy| copy.account.as_ref()) else {
+    let Some(source_account) = state.dataset_status.homes.iter().find(was_read).and_then(|copy| copy.account.as_ref())
+    else {
         return BTreeMap::new();
     };
     let mut losses = source_account.inherited_losses.clone();

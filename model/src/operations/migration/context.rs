@@ -114,7 +114,7 @@ pub(super) struct State<'a> {
     pub(super) action: MigrateAction<'a>,
     pub(super) status: DataMigrateStatus,
     /// A working copy of the dataset's status, which this step may edit.
-    pub(super) known: DatasetStatus,
+    pub(super) dataset_status: DatasetStatus,
     /// The version that a pass beginning in this step copies instead of the sources' current contents.
     pub(super) chosen: Option<Chosen>,
     pub(super) charge: Option<Cost>,
@@ -136,7 +136,7 @@ impl<'a> State<'a> {
             inputs: Inputs { dataset, ..*inputs },
             action: inputs.operation.spec.action(),
             status,
-            known: dataset_status,
+            dataset_status,
             chosen: None,
             charge: None,
             awaits_listing: false,
@@ -154,7 +154,7 @@ impl<'a> State<'a> {
             serving: assignment.as_ref().and_then(|(executor, work)| serving(&self.inputs, work, executor)),
             assignment,
             charge: self.charge,
-            dataset: Some(self.known).filter(|known| before.is_some_and(|before| before != known)),
+            dataset: Some(self.dataset_status).filter(|after| before.is_some_and(|before| before != after)),
             remove_finalizer: self.status.operation.phase.is_final(),
             status: self.status,
         }
@@ -167,7 +167,7 @@ impl<'a> State<'a> {
     /// comes second sees the other.
     fn mark_pass(&mut self, work: Option<&MigrateWork>) {
         let name = &self.inputs.operation.metadata.name;
-        for copy in &mut self.known.homes {
+        for copy in &mut self.dataset_status.homes {
             copy.keeping.pass.take_if(|operation| operation == name);
         }
         if let Some(copy) =
@@ -181,7 +181,7 @@ impl<'a> State<'a> {
     /// sources are all buckets or folders.
     fn mark_first_sync(&mut self, work: Option<&MigrateWork>) {
         let DataMigrate { metadata, spec, .. } = self.inputs.operation;
-        self.known.first_sync.take_if(|sync| *sync == metadata.uid);
+        self.dataset_status.first_sync.take_if(|sync| *sync == metadata.uid);
         // If the first scan has stopped early so that this sync can finish the listing, the sync is recorded even while
         // it waits for a Link's window or its agent. It is not recorded while an earlier operation comes first, because
         // that operation may need a complete scan.
@@ -194,13 +194,13 @@ impl<'a> State<'a> {
         // A sync to several targets waits for a version, so that all of them get the same one.
         let is_sync_to_one_storage =
             spec.mode == MigrateMode::Sync && !self.inputs.operation.fans_out() && spec.to.external_storage.is_none();
-        let makes_first_version = self.known.root.is_none() && reads_sources && !spec.common.dry_run;
+        let makes_first_version = self.dataset_status.root.is_none() && reads_sources && !spec.common.dry_run;
         if makes_first_version
             && is_sync_to_one_storage
             && hold::is_active(self.inputs.operation)
             && self.inputs.dataset.is_some_and(has_plain_sources)
         {
-            self.known.first_sync.get_or_insert_with(|| metadata.uid.clone());
+            self.dataset_status.first_sync.get_or_insert_with(|| metadata.uid.clone());
         }
     }
 
@@ -212,22 +212,22 @@ impl<'a> State<'a> {
 
     /// The size of the version that is to be copied.
     pub(super) fn total_bytes(&self) -> u64 {
-        self.chosen.as_ref().map_or(self.known.total_bytes, |chosen| chosen.version.bytes)
+        self.chosen.as_ref().map_or(self.dataset_status.total_bytes, |chosen| chosen.version.bytes)
     }
 
     /// The number of files in the version that is to be copied.
     pub(super) fn total_files(&self) -> u64 {
-        self.chosen.as_ref().map_or(self.known.files, |chosen| chosen.version.files)
+        self.chosen.as_ref().map_or(self.dataset_status.files, |chosen| chosen.version.files)
     }
 
     /// Whether the operation copies a chosen version that is not the current one.
     pub(super) fn copies_other_version(&self) -> bool {
-        self.status.version.is_some_and(|number| number != self.known.version)
+        self.status.version.is_some_and(|number| number != self.dataset_status.version)
     }
 
     /// The dataset, with the changes that this step has made to its status so far.
     pub(super) fn dataset(&self) -> Option<Dataset> {
-        self.inputs.dataset.map(|dataset| Dataset { status: Some(self.known.clone()), ..dataset.clone() })
+        self.inputs.dataset.map(|dataset| Dataset { status: Some(self.dataset_status.clone()), ..dataset.clone() })
     }
 
     /// The Storage that the operation names, or that a cutover from a lost source has chosen.
@@ -245,7 +245,7 @@ impl<'a> State<'a> {
     pub(super) fn home_of(&mut self, work: &MigrateWork) -> Option<&mut DatasetCopy> {
         let storage = self.storage()?;
         let uri = work.target.uri.to_string();
-        self.known
+        self.dataset_status
             .homes
             .iter_mut()
             .find(|copy| copy.uri == uri && copy.is_in(storage) && copy.state != CopyState::Removing)
@@ -255,7 +255,7 @@ impl<'a> State<'a> {
     pub(super) fn is_copy(&self, source: &route::Source) -> bool {
         let is_in =
             |copy: &DatasetCopy| source.endpoints.iter().all(|endpoint| endpoint.place(&copy.cluster) == copy.place());
-        self.known.homes.iter().any(is_in)
+        self.dataset_status.homes.iter().any(is_in)
     }
 
     /// A new catalog entry, without a version yet, for the copy at the target of a pass.
@@ -274,15 +274,18 @@ impl<'a> State<'a> {
         // A pass that was given a root copied a fixed version. Any other pass listed the sources itself.
         let (Some(dataset), None) = (self.inputs.dataset, &work.root) else {
             // This pass may itself have given the version a new root, so compare with the reported root too.
-            return self.known.root != work.root
-                && self.known.root.as_ref() != report.version.as_ref().map(|version| &version.root);
+            return self.dataset_status.root != work.root
+                && self.dataset_status.root.as_ref() != report.version.as_ref().map(|version| &version.root);
         };
         let listed_root = report.result.as_ref().and_then(|result| result.listed_as.as_ref());
-        let has_same_contents = self.known.root.as_ref() == report.version.as_ref().map(|version| &version.root)
-            || self.known.scanned_root.as_ref() == listed_root;
+        let has_same_contents = self.dataset_status.root.as_ref()
+            == report.version.as_ref().map(|version| &version.root)
+            || self.dataset_status.scanned_root.as_ref() == listed_root;
         // The last scan takes precedence over the pass if it ran later, or if the pass listed only some paths.
-        let was_listed_since =
-            work.pass.as_ref().is_some_and(|pass| self.known.scanned_time > Some(pass.assigned) || !knows_all(pass));
+        let was_listed_since = work
+            .pass
+            .as_ref()
+            .is_some_and(|pass| self.dataset_status.scanned_time > Some(pass.assigned) || !knows_all(pass));
 
         // The version is superseded if the dataset has other sources now, or a better listing has found other contents.
         route::refreshed_sources(&work.sources, dataset, self.inputs.storages).is_none()
@@ -300,16 +303,16 @@ impl<'a> State<'a> {
             has_rewrites: result.is_some_and(|result| result.has_rewrites),
         };
         let copied_version = Found { manifest, listed_as, cause: Cause::Sync, time: self.inputs.now };
-        shared_root::share_root(&mut self.known, &copied_version, pass)
+        shared_root::share_root(&mut self.dataset_status, &copied_version, pass)
     }
 
     /// Builds the entry for the version history from a pass's manifest. If the manifest is new and the pass found
     /// rewritten files, first records the rewrite in the dataset's status.
     fn found<'r>(&mut self, report: &'r MigrateReport, manifest: &'r Version) -> Found<'r> {
         if report.result.as_ref().is_some_and(|result| result.has_rewrites)
-            && self.known.version_of(&manifest.root).is_none()
+            && self.dataset_status.version_of(&manifest.root).is_none()
         {
-            versions::record_rewrite(&mut self.known);
+            versions::record_rewrite(&mut self.dataset_status);
         }
         let cause = if self.inputs.operation.spec.mode.makes_new_copy() { Cause::Migration } else { Cause::Sync };
         let listed_as = report.result.as_ref().and_then(|result| result.listed_as.as_deref());
@@ -319,26 +322,34 @@ impl<'a> State<'a> {
     /// Adds a copied version to the history, without making it the current version.
     pub(super) fn record_version(&mut self, report: &MigrateReport, version: &Version) {
         let found = self.found(report, version);
-        versions::record(&mut self.known, &found);
+        versions::record(&mut self.dataset_status, &found);
     }
 
     /// Makes a copied version the dataset's current version. A pass that has listed the sources also counts as a scan.
     pub(super) fn make_current(&mut self, work: &MigrateWork, report: &MigrateReport, version: &Version) {
-        let is_first_version = self.known.root.is_none();
+        let is_first_version = self.dataset_status.root.is_none();
         let copied_version = self.found(report, version);
-        records::make_current(&mut self.known, &copied_version);
-        derive_size_texts(&mut self.known);
+        records::make_current(&mut self.dataset_status, &copied_version);
+        derive_size_texts(&mut self.dataset_status);
         if let (None, Some(pass), Some(result)) = (&work.root, &work.pass, &report.result)
             && knows_all(pass)
         {
             let is_partial = pass.follows.as_ref().is_some_and(Follows::is_partial);
-            self.known.scan.full_scan_time =
-                if is_partial { self.known.scan.full_scan_time.or(self.known.scanned_time) } else { None };
-            self.known.scanned_root.clone_from(&result.listed_as);
-            self.known.scanned_time = self.known.scanned_time.max(Some(pass.assigned));
-            self.known.report = result.files.unsupported();
+            self.dataset_status.scan.full_scan_time = if is_partial {
+                self.dataset_status.scan.full_scan_time.or(self.dataset_status.scanned_time)
+            } else {
+                None
+            };
+            self.dataset_status.scanned_root.clone_from(&result.listed_as);
+            self.dataset_status.scanned_time = self.dataset_status.scanned_time.max(Some(pass.assigned));
+            self.dataset_status.report = result.files.unsupported();
             if is_first_version && let Some(dataset) = self.inputs.dataset {
-                first_sync::end_scan(dataset, &mut self.known, &self.inputs.operation.metadata.name, self.inputs.now);
+                first_sync::end_scan(
+                    dataset,
+                    &mut self.dataset_status,
+                    &self.inputs.operation.metadata.name,
+                    self.inputs.now,
+                );
             }
         }
     }
@@ -346,7 +357,10 @@ impl<'a> State<'a> {
     /// Returns the last scan's report of left-out entries, if the pass read the current version from a copy. That copy
     /// lacks these entries, so the target does too.
     pub(super) fn left_out_by_scan(&self, is_from_copy: bool) -> Option<Summary> {
-        self.known.report.clone().filter(|scan| is_from_copy && !self.copies_other_version() && scan.left_out > 0)
+        self.dataset_status
+            .report
+            .clone()
+            .filter(|scan| is_from_copy && !self.copies_other_version() && scan.left_out > 0)
     }
 
     /// Adds a note for the user to the operation's status, unless it is there already.
@@ -364,8 +378,8 @@ impl<'a> State<'a> {
     /// anyway.
     pub(super) fn remarks(&mut self, is_from_copy: bool) -> String {
         let scan_report = self.left_out_by_scan(is_from_copy);
-        if let Some(version) = self.status.version.and_then(|number| self.known.version_numbered(number)) {
-            let is_rollback = self.inputs.operation.spec.version.is_empty() && self.known.rollback.is_some();
+        if let Some(version) = self.status.version.and_then(|number| self.dataset_status.version_numbered(number)) {
+            let is_rollback = self.inputs.operation.spec.version.is_empty() && self.dataset_status.rollback.is_some();
             let rollback_clause = if is_rollback { ", to which the dataset is rolled back" } else { "" };
             self.note(format!("this is {}{rollback_clause}", kept::label(version)));
         } else if is_from_copy
@@ -390,7 +404,8 @@ impl<'a> State<'a> {
     pub(super) fn blame_source(&mut self, work: &MigrateWork, reason: &Reason) -> String {
         let is_source =
             |copy: &&mut DatasetCopy| work.sources.iter().any(|source| source.place(&copy.cluster) == copy.place());
-        let Some((source, dataset)) = self.known.homes.iter_mut().find(is_source).zip(self.inputs.dataset) else {
+        let Some((source, dataset)) = self.dataset_status.homes.iter_mut().find(is_source).zip(self.inputs.dataset)
+        else {
             return String::new();
         };
 

@@ -188,10 +188,10 @@ impl Round<'_> {
         {
             return Err(state.fail(Reason::StorageNotFound, &format!("there is no Storage {missing_storage}")));
         }
-        if state.known.root.is_none() {
+        if state.dataset_status.root.is_none() {
             return Err(location_sync::await_listing(state));
         }
-        if spec.follow.is_some() && state.known.rollback.is_some() {
+        if spec.follow.is_some() && state.dataset_status.rollback.is_some() {
             return Err(state.wait("waiting until the dataset's rollback is released".to_owned()));
         }
         if let Some((reason, message)) = version_error {
@@ -289,7 +289,7 @@ impl Round<'_> {
                 // Pass on the upstream copy's version, so that the part does not read the source again if it has
                 // changed since.
                 let version = upstream
-                    .and_then(|upstream| self.state.known.version_of(upstream.root.as_ref()?))
+                    .and_then(|upstream| self.state.dataset_status.version_of(upstream.root.as_ref()?))
                     .map(|version| version.number);
                 self.start(index, dataset, version);
             }
@@ -348,10 +348,12 @@ impl Round<'_> {
     fn retire_others(&mut self, dataset: &Dataset) -> String {
         let is_verified = |copy: &&DatasetCopy| Some(copy.verified_time) >= self.state.status.passes.round_time;
         let homes = self.targets.iter().filter_map(|target| tree::existing(&self.state, &target.storage));
-        let Some(new) = homes.filter(is_verified).max_by_key(|copy| self.state.known.is_current(copy)).cloned() else {
+        let Some(new) =
+            homes.filter(is_verified).max_by_key(|copy| self.state.dataset_status.is_current(copy)).cloned()
+        else {
             return "; the other copies stay, because no target was read or written".to_owned();
         };
-        let is_superseded = !self.state.known.is_current(&new);
+        let is_superseded = !self.state.dataset_status.is_current(&new);
         new_copy::retire_others(&mut self.state, dataset, &new, is_superseded)
     }
 
@@ -455,7 +457,8 @@ impl Round<'_> {
     /// target is read back to provide the proof.
     fn is_only_proof(&self, index: usize) -> bool {
         let operation = self.state.inputs.operation;
-        let root = self.state.chosen.as_ref().map(|chosen| &chosen.version.root).or(self.state.known.root.as_ref());
+        let root =
+            self.state.chosen.as_ref().map(|chosen| &chosen.version.root).or(self.state.dataset_status.root.as_ref());
         let has_version = |name| tree::existing(&self.state, name).is_some_and(|copy| Some(&copy.root) == root);
         operation.spec.mode == MigrateMode::Move && index == 0 && operation.targets().all(has_version)
     }

@@ -62,9 +62,9 @@ fn merge(recorded: &mut Vec<String>, more: &[String]) {
 
 /// Returns a key whose change makes a follower start a full pass. It changes with each rescan, cutover and spec edit,
 /// but not with the passes of other followers.
-fn trigger_key_of(operation: &DataMigrate, known: &DatasetStatus) -> String {
-    let DatasetStatus { observed_generation, cutover, .. } = known;
-    let rescan_handled = &known.scan.rescan_handled;
+fn trigger_key_of(operation: &DataMigrate, dataset_status: &DatasetStatus) -> String {
+    let DatasetStatus { observed_generation, cutover, .. } = dataset_status;
+    let rescan_handled = &dataset_status.scan.rescan_handled;
     let cutover = cutover.as_ref().map_or("", |cutover| &cutover.storage);
     format!("{}/{observed_generation}/{rescan_handled}/{cutover}", operation.metadata.generation)
 }
@@ -129,7 +129,7 @@ pub(super) fn is_due(state: &mut State<'_>) -> bool {
     let observations = Observations::of(state);
     // A watch is assigned only after the first scan, so the wait for it counts from that scan.
     let first_scan_time = state
-        .known
+        .dataset_status
         .conditions
         .iter()
         .find(|condition| condition.kind == scanned::CONDITION)
@@ -137,8 +137,8 @@ pub(super) fn is_due(state: &mut State<'_>) -> bool {
     let wait_start =
         operation.metadata.creation_timestamp.map(|created| created.max(first_scan_time.unwrap_or(created)));
     let may_await_watch = wait_start.is_some_and(|wait_start| seconds(wait_start, now) < WATCH_PATIENCE_SECONDS);
-    let trigger_key = trigger_key_of(operation, &state.known);
-    let listed_changes = state.known.scan.listed_changes;
+    let trigger_key = trigger_key_of(operation, &state.dataset_status);
+    let listed_changes = state.dataset_status.scan.listed_changes;
     let status = &mut state.status;
     let follow = status.follow.get_or_insert_default();
     // Before the first pass, wait briefly for the first report of the folder watch.
@@ -179,11 +179,12 @@ pub(super) fn is_due(state: &mut State<'_>) -> bool {
 /// operation is not a follower.
 pub(super) fn changes(state: &State<'_>) -> Option<Follows> {
     let follow = state.status.follow.as_ref()?;
-    let listed_changes = state.known.scan.listed_changes;
+    let listed_changes = state.dataset_status.scan.listed_changes;
 
     // `copied` counts the source changes that earlier passes have copied. It is `None` if a full pass is due.
     let copied = if follow.full_pass_time > Some(state.inputs.now) { follow.copied_changes } else { None };
-    let mut prefixes = copied.map(|copied| changes::prefixes(&state.known, copied, listed_changes)).unwrap_or_default();
+    let mut prefixes =
+        copied.map(|copied| changes::prefixes(&state.dataset_status, copied, listed_changes)).unwrap_or_default();
     if !follow.pass_prefixes.is_empty() && (copied == Some(listed_changes) || !prefixes.is_empty()) {
         merge(&mut prefixes, &follow.pass_prefixes);
         prefixes.retain(|prefix| prefix != ANYWHERE);

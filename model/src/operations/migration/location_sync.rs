@@ -63,16 +63,16 @@ pub(super) fn await_listing(state: &mut State<'_>) -> Next {
     let operation = state.inputs.operation;
     if applies(operation)
         && !operation.follows()
-        && let Some(why) = rescan::failure(&state.known)
+        && let Some(why) = rescan::failure(&state.dataset_status)
     {
         let message = format!("the sources could not be listed: {why}");
         // The recorded failure may be older than this sync. So request a new scan, and fail only once that has ended.
-        let ask = || RequestedScan { number: state.known.scan.request(), ..RequestedScan::default() };
+        let ask = || RequestedScan { number: state.dataset_status.scan.request(), ..RequestedScan::default() };
         let number = state.status.operation.scan.get_or_insert_with(ask).number;
-        if state.known.scan.has_answered(number) {
+        if state.dataset_status.scan.has_answered(number) {
             return state.fail(Reason::SourceUnreadable, &message);
         }
     }
-    let message = unlisted::waiting_message(&state.known);
+    let message = unlisted::waiting_message(&state.dataset_status);
     state.wait(message)
 }

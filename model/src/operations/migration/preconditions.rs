@@ -40,7 +40,7 @@ fn preconditions(
         let is_same_kind = only_checks || copy.mirror != spec.mode.makes_new_copy();
         is_same_kind && copy.uri == endpoint.uri.to_string() && storage.is_some_and(|storage| copy.is_in(storage))
     };
-    let copy = state.known.homes.iter().find(is_target_copy);
+    let copy = state.dataset_status.homes.iter().find(is_target_copy);
     let target_copy_id = copy.map(DatasetCopy::id);
 
     // Collect the other occupied locations. A mirror that has completed a pass ignores overlapping sources, because
@@ -113,7 +113,7 @@ fn refuse(state: &mut State<'_>, reason: Reason, message: &str) -> Next {
 pub(super) fn check_place(state: &mut State<'_>, dataset: &Dataset, storage: &Storage, uri: &Uri) -> Result<(), Next> {
     let is_mirror = !state.inputs.operation.spec.mode.makes_new_copy();
     let path_in_storage = Uri::parse(&storage.spec.uri).ok().and_then(|base| uri.path().strip_prefix(base.path()));
-    let is_new = !state.known.homes.iter().any(|copy| copy.is_in(storage) && copy.uri == uri.to_string());
+    let is_new = !state.dataset_status.homes.iter().any(|copy| copy.is_in(storage) && copy.uri == uri.to_string());
     let reserved_for = if uri.path().split('/').any(|name| name == DIRECTORY) {
         Some("the files that are kept for earlier versions")
     } else if is_new && path_in_storage.and_then(|path| path.split('/').nth(1)) == Some(CATALOG_DIRECTORY) {
@@ -207,10 +207,12 @@ fn attach_claim(
 ) {
     let inputs = state.inputs;
     let uri = work.target.uri.to_string();
-    let copy_index = state.known.homes.iter().position(|copy| copy.is_in(storage) && copy.uri == uri);
-    let mut copy = copy_index
-        .map_or_else(|| state.new_copy_record(storage, work), |copy_index| state.known.homes[copy_index].clone());
-    let mut claim: Claim = claims::wanted(dataset, &state.known, &copy, inputs.registry);
+    let copy_index = state.dataset_status.homes.iter().position(|copy| copy.is_in(storage) && copy.uri == uri);
+    let mut copy = copy_index.map_or_else(
+        || state.new_copy_record(storage, work),
+        |copy_index| state.dataset_status.homes[copy_index].clone(),
+    );
+    let mut claim: Claim = claims::wanted(dataset, &state.dataset_status, &copy, inputs.registry);
     // A location that is new to the dataset may hold a copy from a deleted namespace of the same name. Only an
     // administrator may take over such a copy.
     let may_inherit = !claim.predecessor.is_empty() && copy.root.is_empty();
@@ -238,7 +240,7 @@ fn attach_claim(
         preconditions.claim.iter_mut().for_each(|(_, token)| token.always = may_prove_cutover);
         state.status.passes.took_over |= takes_over && writes;
         if let Some(copy_index) = copy_index {
-            state.known.homes[copy_index] = copy;
+            state.dataset_status.homes[copy_index] = copy;
         }
     }
 }
@@ -296,11 +298,14 @@ fn record_source_folders(state: &mut State<'_>, cluster: &str, work: &MigrateWor
     if let Some(dataset) = state.inputs.dataset
         && !seen_folders.is_empty()
         && !work.folders.is_elsewhere
-        && let Some(source_cluster) = state.known.source_folders.first().map(|folder| folder.cluster.clone())
+        && let Some(source_cluster) = state.dataset_status.source_folders.first().map(|folder| folder.cluster.clone())
         && folders::share_machine(&source_cluster, cluster, state.inputs.clusters)
-        && seen_folders.len() == state.known.source_folders.len()
-        && seen_folders.iter().zip(&state.known.source_folders).all(|(seen, recorded)| seen.uri == recorded.uri)
+        && seen_folders.len() == state.dataset_status.source_folders.len()
+        && seen_folders
+            .iter()
+            .zip(&state.dataset_status.source_folders)
+            .all(|(seen, recorded)| seen.uri == recorded.uri)
     {
-        folders::record(dataset, &mut state.known, &source_cluster, seen_folders);
+        folders::record(dataset, &mut state.dataset_status, &source_cluster, seen_folders);
     }
 }

@@ -17,7 +17,7 @@ fn restores(state: &State<'_>, copy: &DatasetCopy) -> bool {
     let operation = state.inputs.operation;
     let is_by_hub = [FOR_RULE, UPSTREAM_VERSION].iter().any(|key| operation.metadata.annotations.contains_key(*key));
     let was_protected = !copy.rule.is_empty() || copy.keeping.protected_time.is_some();
-    let is_maintained = was_protected && last_copy::serves_rule(&state.known, copy);
+    let is_maintained = was_protected && last_copy::serves_rule(&state.dataset_status, copy);
     operation.spec.mode == MigrateMode::Sync && !operation.spec.version.is_empty() && !is_by_hub && !is_maintained
 }
 
@@ -25,7 +25,7 @@ fn restores(state: &State<'_>, copy: &DatasetCopy) -> bool {
 /// versions.
 pub(super) fn begin(state: &mut State<'_>, work: &mut MigrateWork) {
     let Some(copy) = state.home_of(work).cloned() else { return };
-    let dataset_status = &state.known;
+    let dataset_status = &state.dataset_status;
     let mut roots_to_keep = copy.kept.clone();
     roots_to_keep.retain(|root| kept::is_wanted(dataset_status, &copy, root));
     let goes_back = state.status.version.is_some() && work.root.as_ref() != Some(&copy.root);
@@ -71,7 +71,7 @@ pub(super) fn extend(state: &mut State<'_>, cluster: &str, work: &mut MigrateWor
     }
     let Some(copy) = state.home_of(work).cloned() else { return };
     let mut roots_to_keep = work.keep().map(|keep| keep.roots.clone()).unwrap_or_default();
-    if kept::is_requested(&state.known, &copy, &copy.root) && !roots_to_keep.contains(&copy.root) {
+    if kept::is_requested(&state.dataset_status, &copy, &copy.root) && !roots_to_keep.contains(&copy.root) {
         roots_to_keep.push(copy.root);
         set_kept_versions(state, work, roots_to_keep);
 
@@ -114,13 +114,17 @@ pub(super) fn note_unkept_version(state: &mut State<'_>, work: &MigrateWork) {
     let mirror =
         copies_before_step.find(|copy| copy.uri == work.target.uri.to_string() && Some(&*copy.storage) == storage);
     let Some((mirror, dataset)) = mirror.zip(state.dataset()) else { return };
-    let tagged_versions = state.known.versions.iter().filter(|version| !version.tags.is_empty());
+    let tagged_versions = state.dataset_status.versions.iter().filter(|version| !version.tags.is_empty());
     let mut versions_in_mirror =
         tagged_versions.filter(|version| mirror.root == version.root || mirror.kept.contains(&version.root));
     let warning = versions_in_mirror.find_map(|version| match keeping(&dataset, version) {
         Keeping::NotKept(why) => Some(format!("{} is not kept, because {why}", kept::label(version))),
         Keeping::Pending(why)
-            if state.known.homes.iter().any(|copy| may_have_files_of(&state.known, copy, version)) =>
+            if state
+                .dataset_status
+                .homes
+                .iter()
+                .any(|copy| may_have_files_of(&state.dataset_status, copy, version)) =>
         {
             Some(format!("{} is not kept so far: {why}", kept::label(version)))
         }

@@ -165,7 +165,7 @@ pub(super) fn interrupt_mirror(state: &mut State<'_>, work: &MigrateWork, has_wr
         copy_state::may_have_changed(copy);
     } else if copy.root.is_empty() && copy.operation == *operation {
         let unused = copy.clone();
-        state.known.homes.retain(|copy| *copy != unused);
+        state.dataset_status.homes.retain(|copy| *copy != unused);
     }
 }
 

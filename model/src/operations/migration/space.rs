@@ -29,7 +29,8 @@ fn fewer_roots(state: &mut State<'_>, work: &MigrateWork) -> Option<Vec<String>>
     let is_superseded = |root: &str| root == copy.root && state.status.version.is_none();
     let mut roots = keep.roots.clone();
     roots.retain(|root| {
-        kept::is_requested(&state.known, &copy, root) || (kept::is_latest(&state.known, root) && !is_superseded(root))
+        kept::is_requested(&state.dataset_status, &copy, root)
+            || (kept::is_latest(&state.dataset_status, root) && !is_superseded(root))
     });
     (roots != keep.roots).then_some(roots)
 }

@@ -163,7 +163,7 @@ fn check_can_start(
     if is_direct
         && folders::needs_scan(request.dataset, &route.executor, inputs.clusters)
         && let Some(why) =
-            rescan::scan_first(&mut state.status.operation, &mut state.known, inputs.clusters, inputs.now)
+            rescan::scan_first(&mut state.status.operation, &mut state.dataset_status, inputs.clusters, inputs.now)
     {
         return Err(state.wait(why));
     }
@@ -318,7 +318,8 @@ pub(super) fn estimated(state: &mut State<'_>, report: &MigrateReport) -> Next {
 /// A message if the dataset does not fit into the target Storage's capacity. The space of the copy that the pass
 /// updates counts as free.
 fn lacks_room(state: &State<'_>, Request { target, uri, .. }: &Request<'_>) -> Option<String> {
-    let existing_copy = state.known.homes.iter().find(|copy| copy.is_in(target) && copy.uri == uri.to_string());
+    let existing_copy =
+        state.dataset_status.homes.iter().find(|copy| copy.is_in(target) && copy.uri == uri.to_string());
     let used_bytes = target.allocated_bytes().saturating_sub(existing_copy.map_or(0, |copy| copy.bytes));
     let available_bytes = target.spec.capacity_bytes?.saturating_sub(used_bytes);
     let estimate = state.status.changes.filter(|_| state.status.passes.estimated && state.size_is_unknown());
@@ -335,7 +336,8 @@ fn lacks_room(state: &State<'_>, Request { target, uri, .. }: &Request<'_>) -> O
 /// `None` for other passes, a new copy, or a Storage without a capacity.
 fn spare_bytes(state: &State<'_>, Request { target, uri, .. }: &Request<'_>) -> Option<u64> {
     state.action.sync().max_replace?;
-    let existing_copy = state.known.homes.iter().find(|copy| copy.is_in(target) && copy.uri == uri.to_string())?;
+    let existing_copy =
+        state.dataset_status.homes.iter().find(|copy| copy.is_in(target) && copy.uri == uri.to_string())?;
     let others = target.allocated_bytes().saturating_sub(existing_copy.bytes);
     Some(target.spec.capacity_bytes?.saturating_sub(others).saturating_sub(state.total_bytes()))
 }
@@ -344,7 +346,7 @@ fn spare_bytes(state: &State<'_>, Request { target, uri, .. }: &Request<'_>) -> 
 /// are measured. `None` unless a rule has started this operation.
 fn accepted_root(state: &State<'_>) -> Option<String> {
     state.inputs.operation.metadata.annotations.get(FOR_RULE)?;
-    let accepted = state.known.version_numbered(state.known.protection.as_ref()?.version)?;
+    let accepted = state.dataset_status.version_numbered(state.dataset_status.protection.as_ref()?.version)?;
     (!accepted.lacks_manifest).then(|| accepted.root.clone())
 }
 
@@ -395,7 +397,7 @@ pub(super) fn work(state: &State<'_>, request: &Request<'_>, route: &Route) -> M
             .source
             .root
             .clone()
-            .or_else(|| state.known.root.clone())
+            .or_else(|| state.dataset_status.root.clone())
             .zip(state.action.sync().max_replace),
         replace_base: if reads_own_sources { accepted_root(state) } else { None },
         spare_bytes: spare_bytes(state, request),
@@ -455,7 +457,7 @@ fn measure(
         None if external::source(state.inputs.operation).is_some() => (0, 0),
         None => (state.total_bytes(), state.total_files()),
     };
-    if estimate.is_none() && state.known.homes.iter().any(|copy| copy.is_in(request.target)) {
+    if estimate.is_none() && state.dataset_status.homes.iter().any(|copy| copy.is_in(request.target)) {
         plan.reasons.push(UPPER_BOUND.to_owned());
     }
     if estimate.is_none() && state.size_is_unknown() {
@@ -464,7 +466,7 @@ fn measure(
     let spec = &state.inputs.operation.spec;
     let traffic = estimate.and(state.status.passes.traffic.clone()).unwrap_or_else(|| {
         let allows_server_side = if spec.mode.makes_new_copy() {
-            state.known.digested
+            state.dataset_status.digested
         } else {
             spec.copy.server_side && request.verify == MigrateVerify::Checksum && proves_copies(&request.uri)
         };

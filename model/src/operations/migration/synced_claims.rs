@@ -18,7 +18,7 @@ const MAX_CLAIMS: usize = 100;
 /// The root hash of the manifest that the last finished sync wrote into the PersistentVolumeClaim at `uri` in
 /// `cluster`.
 pub(super) fn previous_root(state: &State<'_>, cluster: &str, uri: &Uri) -> Option<String> {
-    state.known.synced_claims.iter().find(|claim| is_at(claim, cluster, uri))?.root.clone()
+    state.dataset_status.synced_claims.iter().find(|claim| is_at(claim, cluster, uri))?.root.clone()
 }
 
 fn is_at(claim: &SyncedClaim, cluster: &str, uri: &Uri) -> bool {
@@ -31,7 +31,7 @@ fn is_at(claim: &SyncedClaim, cluster: &str, uri: &Uri) -> bool {
 pub(super) fn begin<'a>(state: &'a mut State<'_>, cluster: &str, work: &MigrateWork) -> &'a mut SyncedClaim {
     let status = state.inputs.clusters.get(cluster).and_then(|known| known.status.as_ref());
     let process = status.map(|status| status.process.clone()).unwrap_or_default();
-    let claims = &mut state.known.synced_claims;
+    let claims = &mut state.dataset_status.synced_claims;
     let index = claims.iter().position(|claim| is_at(claim, cluster, &work.target.uri)).unwrap_or_else(|| {
         let uri = work.target.uri.to_string();
         claims.insert(0, SyncedClaim { cluster: cluster.to_owned(), uri, ..SyncedClaim::default() });

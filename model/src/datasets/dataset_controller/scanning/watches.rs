@@ -12,8 +12,8 @@ use crate::protocol::report::Report;
 /// The condition of a dataset whose sources name a queue.
 use crate::kinds::dataset::QUEUE_READABLE as CONDITION;
 
-const fn watchers<'a>(inputs: &Inputs<'a>, known: &'a DatasetStatus) -> Watchers<'a> {
-    Watchers { dataset: inputs.dataset, known, storages: inputs.storages, clusters: inputs.clusters }
+const fn watchers<'a>(inputs: &Inputs<'a>, dataset_status: &'a DatasetStatus) -> Watchers<'a> {
+    Watchers { dataset: inputs.dataset, dataset_status, storages: inputs.storages, clusters: inputs.clusters }
 }
 
 /// Assigns work to a cluster, unless the cluster is unknown or leaving.

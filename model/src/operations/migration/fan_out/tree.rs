@@ -25,7 +25,7 @@ pub(super) fn is_unstarted(target: &TargetStatus) -> bool {
 pub(super) fn existing<'s>(state: &'s State<'_>, storage: &str) -> Option<&'s DatasetCopy> {
     let spec = &state.inputs.operation.spec;
     let path = spec.to.storages.iter().find(|target| target.name == storage)?.path.trim_matches('/');
-    state.known.homes.iter().rfind(|copy| {
+    state.dataset_status.homes.iter().rfind(|copy| {
         copy.storage == storage
             && copy.state == CopyState::Ready
             && copy.mirror != spec.mode.makes_new_copy()
@@ -41,7 +41,7 @@ pub(super) fn arrange(state: &State<'_>, prices: &Prices<'_>, dataset: &Dataset,
     // listed.
     let sources = match &state.chosen {
         Some(chosen) => chosen.sources.clone(),
-        None if state.known.is_scanned() => route::own_sources(dataset, storages),
+        None if state.dataset_status.is_scanned() => route::own_sources(dataset, storages),
         None => route::sources(dataset, storages),
     };
 
@@ -76,10 +76,10 @@ pub(super) fn arrange(state: &State<'_>, prices: &Prices<'_>, dataset: &Dataset,
         // a bucket goes first, because only a bucket passes on the attributes of objects.
         let rank = |index: usize| {
             let (target, storage, rate) = &unplaced_targets[index];
-            let version = existing(state, &target.storage).and_then(|copy| state.known.version_of(&copy.root));
+            let version = existing(state, &target.storage).and_then(|copy| state.dataset_status.version_of(&copy.root));
             // Break ties by age: the oldest copy was read from the sources, so its agent knows which source files it
             // already has.
-            let age = state.known.homes.iter().position(|copy| Some(copy) == existing(state, &target.storage));
+            let age = state.dataset_status.homes.iter().position(|copy| Some(copy) == existing(state, &target.storage));
             let is_bucket = sites::endpoint_of(storage).is_some_and(|endpoint| endpoint.uri.is_object_store());
             (rate.is_none(), std::cmp::Reverse(version.map(|version| version.number)), *rate, !is_bucket, age)
         };

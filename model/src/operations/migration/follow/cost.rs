@@ -12,10 +12,12 @@ fn listings(state: &State<'_>, count: u64) -> Vec<Requests> {
     let (inputs, Some(dataset)) = (state.inputs, state.inputs.dataset) else { return Vec::new() };
     let prices = cheapest::prices(state, dataset, inputs.operation.spec.verify);
     let sources = route::mount_endpoints(dataset);
-    let share = state.known.files / sources.len().max(1) as u64;
+    let share = state.dataset_status.files / sources.len().max(1) as u64;
     let targets = inputs.operation.targets().filter_map(|name| sites::endpoint_of(inputs.storages.get(name)?));
-    let ends =
-        sources.into_iter().map(|source| (source, share)).chain(targets.map(|target| (target, state.known.files)));
+    let ends = sources
+        .into_iter()
+        .map(|source| (source, share))
+        .chain(targets.map(|target| (target, state.dataset_status.files)));
     ends.filter_map(|(end, files)| prices.listings(&end, files, count)).collect()
 }
 

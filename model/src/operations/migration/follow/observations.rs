@@ -32,10 +32,9 @@ impl<'a> Observations<'a> {
     /// healthy.
     pub(super) fn of(state: &State<'a>) -> Self {
         let inputs = state.inputs;
-        let dataset_status = &state.known;
+        let dataset_status = &state.dataset_status;
         let Some(dataset) = inputs.dataset else { return Self::default() };
-        let watchers =
-            Watchers { dataset, known: dataset_status, storages: inputs.storages, clusters: inputs.clusters };
+        let watchers = Watchers { dataset, dataset_status, storages: inputs.storages, clusters: inputs.clusters };
         let report_of = |cluster: &str, work: &WatchWork| {
             inputs
                 .watches

@@ -20,7 +20,7 @@ use crate::transfer::Changes;
 /// The root hash of the dataset's version at the time of the cutover. If the cutover did not record it, the last root
 /// of the copy that became the source is used.
 fn cut_over_root<'a>(state: &'a State<'_>, cutover: &'a Cutover) -> Option<&'a String> {
-    let of_mirror = || state.known.homes.iter().find(|copy| is_mirror(cutover, copy)).map(|copy| &copy.root);
+    let of_mirror = || state.dataset_status.homes.iter().find(|copy| is_mirror(cutover, copy)).map(|copy| &copy.root);
     cutover.old_sources.as_ref().map(|old| &old.root).or_else(of_mirror).filter(|root| !root.is_empty())
 }
 
@@ -28,7 +28,7 @@ fn cut_over_root<'a>(state: &'a State<'_>, cutover: &'a Cutover) -> Option<&'a S
 /// are the same version, or if one is unknown.
 fn roots(state: &State<'_>, cutover: &Cutover) -> Option<[String; 2]> {
     let before = cut_over_root(state, cutover)?;
-    let current = state.known.current_version().filter(|current| !current.has_root(before))?;
+    let current = state.dataset_status.current_version().filter(|current| !current.has_root(before))?;
     let with_digests = current.known_digests.as_ref().filter(|_| !current.digested);
     Some([before.clone(), with_digests.map_or(&current.root, |known| &known.root).clone()])
 }
@@ -43,17 +43,19 @@ pub(crate) fn count(state: &mut State<'_>, dataset: &Dataset, cutover: &Cutover)
     if state.status.passes.ended > 0 {
         // Wait for a pending scan, because Fluvial's own mounts or jobs may have written since the changes were
         // counted.
-        if !has_consent && let Some(why) = rescan::pending_scan(&state.known, inputs.clusters) {
+        if !has_consent && let Some(why) = rescan::pending_scan(&state.dataset_status, inputs.clusters) {
             return Err(state.wait(why));
         }
-        if has_consent || state.status.root == state.known.root {
+        if has_consent || state.status.root == state.dataset_status.root {
             return Ok(());
         }
     }
-    if let Some(why) = rescan::scan_first(&mut state.status.operation, &mut state.known, inputs.clusters, inputs.now) {
+    if let Some(why) =
+        rescan::scan_first(&mut state.status.operation, &mut state.dataset_status, inputs.clusters, inputs.now)
+    {
         return Err(state.wait(why));
     }
-    state.status.root.clone_from(&state.known.root);
+    state.status.root.clone_from(&state.dataset_status.root);
     let mut next = old_sources::begin(state, dataset);
     if let Next::Assign(_, work) = &mut next
         && let Some(pass) = &mut work.pass
@@ -71,12 +73,12 @@ pub(crate) fn ended(state: &mut State<'_>, work: &MigrateWork, report: &MigrateR
         return Next::Continue;
     };
     let source = &cutover.source.mount_point;
-    let scan_problem = rescan::problem(&state.known, inputs.clusters);
+    let scan_problem = rescan::problem(&state.dataset_status, inputs.clusters);
     // A source whose scan has stopped at an unsupported entry still exists. That entry is itself a change since the
     // cutover, and may hide further changes.
     let has_unsupported_entry = scan_problem.as_ref().is_some_and(|why| why.contains(SKIPPING_ADVICE));
     let listing_warning = scan_problem.map(|why| {
-        let time = rescan::version_time(&state.known);
+        let time = rescan::version_time(&state.dataset_status);
         format!("; warning: changes in {source} since {time} could not be counted, because it cannot be listed ({why})")
     });
     state.status.passes.remark = listing_warning.or_else(|| uncounted(state, source)).unwrap_or_default();
@@ -111,7 +113,7 @@ pub(crate) fn ended(state: &mut State<'_>, work: &MigrateWork, report: &MigrateR
 /// Returns a warning if the scan of the new source has left out unsupported entries. Changes to those entries cannot be
 /// counted, because no version records them.
 fn uncounted(state: &State<'_>, source: &str) -> Option<String> {
-    let left_out = state.known.report.as_ref()?.unsupported()?;
+    let left_out = state.dataset_status.report.as_ref()?.unsupported()?;
     Some(format!(
         "; warning: changes to the entries of {source} that no version holds were not counted ({} in all); `fluvial verify` \
          with both locations compares them",
@@ -123,18 +125,18 @@ fn uncounted(state: &State<'_>, source: &str) -> Option<String> {
 /// Returns `None` if there are none, or if the pass compared no versions.
 fn describe(state: &mut State<'_>, cutover: &Cutover, work: &MigrateWork, result: &PassResult) -> Option<String> {
     work.pass.as_ref()?.compared_versions.as_ref()?;
-    let current_version = state.known.current_version()?.clone();
+    let current_version = state.dataset_status.current_version()?.clone();
     let is_synced_back = |copy: &DatasetCopy| {
         matches!(&work.sources[..], [only_source] if only_source.place(&copy.cluster) == copy.place())
             && copy.is_ready_with(&current_version.root)
     };
-    if state.known.homes.iter().any(is_synced_back) {
+    if state.dataset_status.homes.iter().any(is_synced_back) {
         // The user has synced the changes back to the old source. Without `deleteForeign`, that sync has left the files
         // there that were deleted from the new source.
         let deleted_files = result.changes.at_source().saturating_sub(current_version.files);
         return (deleted_files > 0).then(|| format!("{deleted_files} removed, which the old source still has"));
     }
-    let cutover_version = cut_over_root(state, cutover).and_then(|root| state.known.version_of(root));
+    let cutover_version = cut_over_root(state, cutover).and_then(|root| state.dataset_status.version_of(root));
     let has_rewrites =
         cutover_version.is_some_and(|cutover_version| cutover_version.rewrites != current_version.rewrites);
     match result.version_changes.as_deref() {

@@ -31,7 +31,8 @@ pub(crate) fn verify(state: &mut State<'_>, dataset: &Dataset, repair: bool) -> 
     if preconditions::takes_over(state) {
         for dataset_copy in selected_copies.iter_mut().filter(|dataset_copy| Hold::of(dataset_copy).is_some()) {
             claims::take_over(dataset_copy, state.inputs.now);
-            for stored_copy in state.known.homes.iter_mut().filter(|stored_copy| stored_copy.id() == dataset_copy.id())
+            for stored_copy in
+                state.dataset_status.homes.iter_mut().filter(|stored_copy| stored_copy.id() == dataset_copy.id())
             {
                 stored_copy.clone_from(dataset_copy);
             }
@@ -67,14 +68,14 @@ fn select_copies(state: &State<'_>, dataset: &Dataset) -> Vec<DatasetCopy> {
         // newer version.
         let has_moved_on = dataset_copy.mirror
             && dataset.has_source_in(dataset_copy)
-            && state.known.root.as_ref() != Some(&dataset_copy.root);
+            && state.dataset_status.root.as_ref() != Some(&dataset_copy.root);
         is_in_storage
             && is_named
             && dataset_copy.state != CopyState::Removing
             && !has_moved_on
             && (!dataset_copy.keeping.is_former_source || operation.target().is_some())
     };
-    state.known.homes.iter().filter(is_selected).cloned().collect()
+    state.dataset_status.homes.iter().filter(is_selected).cloned().collect()
 }
 
 /// Ends a verification whose copies are all checked. Its message describes each of them, the damaged ones first.
@@ -131,7 +132,7 @@ fn named_copy(state: &State<'_>, dataset: &Dataset) -> Option<String> {
     let operation = state.inputs.operation;
     operation.spec.to.storage.as_ref().filter(|to| !to.path.is_empty())?;
     let uri = location::target_uri(operation, dataset, state.storage()?).ok()?.to_string();
-    state.known.homes.iter().any(|copy| copy.uri == uri).then_some(uri)
+    state.dataset_status.homes.iter().any(|copy| copy.uri == uri).then_some(uri)
 }
 
 /// Returns a note if the last sync left entries or metadata out of a copy. A check cannot notice those gaps, because it
@@ -162,7 +163,7 @@ fn describe_loss(state: &State<'_>, dataset: &Dataset, copy: &DatasetCopy) -> Op
     let roots = Vec::from_iter(copy.keeping.damaged.keys().cloned());
     Some(format!(
         "{storage} has lost files of {}, such as {path:?}: if another copy has them, run `fluvial {} {}@VERSION --to {storage}`",
-        kept::describe(&state.known, &roots),
+        kept::describe(&state.dataset_status, &roots),
         if copy.mirror { "sync" } else { "migrate" },
         dataset.metadata.name,
         storage = copy.storage,
@@ -386,7 +387,7 @@ pub(crate) fn ended(state: &mut State<'_>, work: &MigrateWork, report: &MigrateR
             == (&checked_copy.uri, &checked_copy.storage, work.root.as_ref())
             && (matches!(dataset_copy.state, CopyState::Ready | CopyState::Damaged) || replaces_lost_source)
     };
-    if let Some(dataset_copy) = state.known.homes.iter_mut().find(is_checked) {
+    if let Some(dataset_copy) = state.dataset_status.homes.iter_mut().find(is_checked) {
         let checked_versions =
             report.result.iter().flat_map(|result| &result.inventory).flat_map(|inventory| &inventory.versions);
         for (root, missing_file) in checked_versions.filter(|(root, _)| dataset_copy.kept.contains(root)) {

@@ -39,12 +39,12 @@ const DEFAULT_DEADLINE_SECONDS: u32 = 30;
 /// Begins the next pass of a cutover, unless a cache engine, a rule's alarm or a running mount prevents it. Before a
 /// pass that may prove source and copy equal, it pauses Fluvial's writers.
 pub(crate) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
-    if let Some(engine) = state.known.engines.iter().find(|engine| engine.source) {
+    if let Some(engine) = state.dataset_status.engines.iter().find(|engine| engine.source) {
         let message = format!("{} holds the dataset's files: sync, then create a dataset on the copy", engine.name);
         return state.fail(Reason::Unsupported, &message);
     }
     let operation = state.inputs.operation;
-    if let Some(alarm) = state.known.protection.as_ref().and_then(|protection| protection.alarm.clone())
+    if let Some(alarm) = state.dataset_status.protection.as_ref().and_then(|protection| protection.alarm.clone())
         && operation.spec.max_delete.is_none()
         && state.status.passes.ended == 0
     {
@@ -129,7 +129,7 @@ fn is_late(state: &State<'_>) -> bool {
 
 /// The request to pause the dataset's writers, if this operation has made it.
 fn own_hold<'a>(state: &'a State<'_>) -> Option<&'a WriteHold> {
-    state.known.write_hold.as_deref().filter(|hold| hold.operation == state.inputs.operation.metadata.uid)
+    state.dataset_status.write_hold.as_deref().filter(|hold| hold.operation == state.inputs.operation.metadata.uid)
 }
 
 /// Asks Fluvial's own writers, such as writable mounts, to pause. Returns `Ok` once all have confirmed or if there are
@@ -145,7 +145,7 @@ fn hold_writers(state: &mut State<'_>, dataset: &Dataset) -> Result<(), Next> {
         None => {
             let operation = state.inputs.operation.metadata.uid.clone();
             let id = format!("{operation}/{}", state.inputs.now);
-            state.known.write_hold = Some(Box::new(WriteHold { operation, id, ..WriteHold::default() }));
+            state.dataset_status.write_hold = Some(Box::new(WriteHold { operation, id, ..WriteHold::default() }));
             String::new()
         }
     };
@@ -174,7 +174,7 @@ pub(crate) fn release_writers(state: &mut State<'_>) {
     if own_hold(state)
         .is_some_and(|hold| state.status.operation.phase.is_final() || (hold.has_writers && is_late(state)))
     {
-        state.known.write_hold = None;
+        state.dataset_status.write_hold = None;
     }
 }
 
@@ -197,7 +197,7 @@ pub(crate) fn passed(state: &mut State<'_>, work: &MigrateWork, report: &Migrate
         && result.changes.is_empty()
         && state.status.passes.deadline.is_some();
     let is_equal =
-        is_unchanged && state.known.root == state.status.root && result.files.count(FileReason::Vanished) == 0;
+        is_unchanged && state.dataset_status.root == state.status.root && result.files.count(FileReason::Vanished) == 0;
     let pass_counts = result.changes.counts();
 
     // Refuse a cutover that would lose entries or break the dataset's readers.
@@ -296,7 +296,7 @@ pub(crate) fn switched(
     foreign_paths: &[String],
 ) -> DatasetStatus {
     let excluded_paths: BTreeSet<&str> = foreign_paths.iter().map(String::as_str).collect();
-    let mut status = state.known.clone();
+    let mut status = state.dataset_status.clone();
     let mut source = Mount {
         mount_point: uri.to_string(),
         path: "/".to_owned(),
@@ -315,8 +315,8 @@ pub(crate) fn switched(
         files: state
             .status
             .version
-            .and_then(|number| state.known.version_numbered(number))
-            .map_or(state.known.files, |version| version.files),
+            .and_then(|number| state.dataset_status.version_numbered(number))
+            .map_or(state.dataset_status.files, |version| version.files),
         executor: state.status.plan.as_ref().map(|plan| plan.reader().to_owned()).unwrap_or_default(),
         patterns: dataset.spec.mounts.iter().map(patterns_of).collect(),
         left_out: state.status.operation.report.as_ref().map(LeftOutEntries::of).unwrap_or_default(),
@@ -357,7 +357,7 @@ fn switch(state: &mut State<'_>, work: &MigrateWork, result: &PassResult) -> Nex
     }
 
     // Switch, and record the result.
-    state.known = switched_status;
+    state.dataset_status = switched_status;
     if let Some(copy) = state.home_of(work) {
         copy.keeping.excluded_as_source = None;
     }
@@ -374,7 +374,7 @@ fn switch(state: &mut State<'_>, work: &MigrateWork, result: &PassResult) -> Nex
     }
     state.status.passes.result = Some(message);
     state.status.operation.scan = None;
-    state.known.write_hold = None;
+    state.dataset_status.write_hold = None;
     await_scan(state)
 }
 
@@ -417,7 +417,7 @@ pub(crate) fn await_scan(state: &mut State<'_>) -> Next {
     }
     if !state.is_stopping()
         && let Some(why) =
-            rescan::scan_first(&mut state.status.operation, &mut state.known, inputs.clusters, inputs.now)
+            rescan::scan_first(&mut state.status.operation, &mut state.dataset_status, inputs.clusters, inputs.now)
     {
         return state.wait(why);
     }
@@ -434,7 +434,7 @@ pub(crate) fn undo(state: &mut State<'_>, dataset: &Dataset) -> Next {
     let inputs = state.inputs;
     if let Some(cutover) = dataset.cutover() {
         // Prepare the status without the cutover, and check that no mount breaks and no change is lost unnoticed.
-        let mut undone_status = DatasetStatus { write_hold: None, ..state.known.clone() };
+        let mut undone_status = DatasetStatus { write_hold: None, ..state.dataset_status.clone() };
         end(&mut undone_status);
         if let Err(next) = check_mounts(state, dataset, &undone_status) {
             return next;
@@ -459,11 +459,12 @@ pub(crate) fn undo(state: &mut State<'_>, dataset: &Dataset) -> Next {
         state.status.passes.remark += &keep_remark;
         // Forget the operation's scan, because it has listed the source that the dataset now leaves.
         state.status.operation.scan = None;
-        let had_writers = own_hold(state).is_some_and(|hold| hold.has_writers) || state.known.scan.has_pending_change();
-        state.known = undone_status;
+        let had_writers =
+            own_hold(state).is_some_and(|hold| hold.has_writers) || state.dataset_status.scan.has_pending_change();
+        state.dataset_status = undone_status;
         // The mirror's files may have changed while it was the source. If so, the next sync must compare them.
-        let current_root = state.known.root.clone();
-        for copy in state.known.homes.iter_mut().filter(|copy| is_mirror(cutover, copy)) {
+        let current_root = state.dataset_status.root.clone();
+        for copy in state.dataset_status.homes.iter_mut().filter(|copy| is_mirror(cutover, copy)) {
             if had_writers || current_root.as_ref() != Some(&copy.root) {
                 copy_state::may_have_changed(copy);
             }
@@ -471,7 +472,9 @@ pub(crate) fn undo(state: &mut State<'_>, dataset: &Dataset) -> Next {
     } else if state.status.operation.scan.is_none() {
         return state.fail(Reason::NotCutOver, "the dataset reads from the sources in its spec already");
     }
-    if let Some(why) = rescan::scan_first(&mut state.status.operation, &mut state.known, inputs.clusters, inputs.now) {
+    if let Some(why) =
+        rescan::scan_first(&mut state.status.operation, &mut state.dataset_status, inputs.clusters, inputs.now)
+    {
         return state.wait(why);
     }
     let message = format!("the dataset reads from the sources in its spec again{}", state.status.passes.remark);
@@ -491,7 +494,7 @@ fn keep_written_version(state: &State<'_>, status: &mut DatasetStatus, cutover: 
     if !has_rule {
         return remark;
     }
-    let Some(current_version) = state.known.current_version() else { return remark };
+    let Some(current_version) = state.dataset_status.current_version() else { return remark };
     if cutover.old_sources.as_ref().is_some_and(|old_sources| current_version.has_root(&old_sources.root)) {
         return remark;
     }

@@ -48,9 +48,9 @@ pub(crate) fn begin(
     cheapest::prefer_attributes(state, &mut version_choice.sources, target);
     let sources = mirror::others_first(&version_choice.sources, &uri);
     state.chosen = Some(version_choice);
-    if let Some(present_version) = state.known.version_of(&dataset_copy.root).cloned() {
+    if let Some(present_version) = state.dataset_status.version_of(&dataset_copy.root).cloned() {
         // A failure is ignored here. When the cutover ends, it tries the tag again and reports a failure then.
-        let _ = keep(&mut state.known, &present_version, "before-cutover");
+        let _ = keep(&mut state.dataset_status, &present_version, "before-cutover");
     }
     let rules =
         MirrorRules { max_delete: Some(UNLIMITED), allow_empty: true, reports_lost: true, ..MirrorRules::default() };

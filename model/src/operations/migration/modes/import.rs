@@ -31,7 +31,7 @@ pub(crate) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
 
     // The target must be a Ready mirror that has a directory for earlier versions, is ours, and is not being
     // maintained.
-    let mut ready_copies = state.known.homes.iter().filter(|copy| copy.state == CopyState::Ready);
+    let mut ready_copies = state.dataset_status.homes.iter().filter(|copy| copy.state == CopyState::Ready);
     let copy = ready_copies.find(|copy| copy.is_in(target) && copy.uri == uri.to_string()).cloned();
     let Some((kept_area, copy)) = copy.and_then(|copy| Some((kept::area(&copy, target)?, copy))) else {
         return state
@@ -45,7 +45,8 @@ pub(crate) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
     }
 
     // Find the other copies that have the version.
-    let suppliers = state.known.homes.iter().filter(|other| other.id() != copy.id() && other.supplies(&version));
+    let suppliers =
+        state.dataset_status.homes.iter().filter(|other| other.id() != copy.id() && other.supplies(&version));
     let mut sources: Vec<_> =
         suppliers.clone().filter_map(|supplier| kept_source(state, supplier, &version.root)).collect();
     cheapest::prefer_attributes(state, &mut sources, target);
@@ -109,7 +110,7 @@ pub(crate) fn ended(state: &mut State<'_>, work: &MigrateWork, report: &MigrateR
     }
     kept::record(copy, inventory);
     let roots: Vec<String> = inventory.versions.iter().map(|(root, _)| root.clone()).collect();
-    let versions_text = kept::describe(&state.known, &roots);
+    let versions_text = kept::describe(&state.dataset_status, &roots);
     let Some((root, path)) = inventory.versions.iter().find_map(|(root, path)| Some((root, path.as_ref()?))) else {
         return state.finish(
             OperationPhase::Complete,
@@ -117,7 +118,7 @@ pub(crate) fn ended(state: &mut State<'_>, work: &MigrateWork, report: &MigrateR
             &format!("{} now keeps {versions_text}", work.target.uri),
         );
     };
-    kept::note_lost_file_at(&mut state.known, &work.sources, root, path);
+    kept::note_lost_file_at(&mut state.dataset_status, &work.sources, root, path);
     state.fail(
         Reason::Damaged,
         &format!("the copy that was read has lost {path:?} of {versions_text}; its other files are kept"),

@@ -24,7 +24,7 @@ pub(crate) fn ended(state: &mut State<'_>, work: &MigrateWork, report: &MigrateR
     let (reason, message) = mirror::ended(state, work, report).err().unwrap_or_default();
     let result = report.result.as_deref().cloned().unwrap_or_default();
     if let Some((root, path)) = work.root.as_ref().zip(result.different.first()) {
-        kept::note_lost_file_at(&mut state.known, &work.sources, root, path);
+        kept::note_lost_file_at(&mut state.dataset_status, &work.sources, root, path);
     }
 
     // Exclude the copy that was read from later passes. If it was excluded already, no other copy is left.
@@ -52,9 +52,9 @@ pub(crate) fn ended(state: &mut State<'_>, work: &MigrateWork, report: &MigrateR
 /// version, which takes the place of the broken restore point.
 pub(crate) fn continue_with_rest(state: &mut State<'_>, work: &MigrateWork) -> Next {
     let root = state.home_of(work).map(|copy| copy.root.clone()).unwrap_or_default();
-    let rest = state.known.version_of(&root).map(|version| version.number);
+    let rest = state.dataset_status.version_of(&root).map(|version| version.number);
     let broken = std::mem::replace(&mut state.status.version, rest).filter(|number| Some(*number) != rest);
-    for version in state.known.versions.iter_mut().filter(|version| Some(version.number) == broken) {
+    for version in state.dataset_status.versions.iter_mut().filter(|version| Some(version.number) == broken) {
         version.restore_point = None;
     }
     Next::Continue

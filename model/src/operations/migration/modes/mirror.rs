@@ -71,7 +71,7 @@ pub(crate) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
 
     // Check that the target may be written, and wait for any removal or maintenance of the copy there.
     let dataset_copy = state
-        .known
+        .dataset_status
         .homes
         .iter()
         .find(|dataset_copy| dataset_copy.is_in(target) && dataset_copy.uri == uri.to_string())
@@ -108,7 +108,7 @@ pub(crate) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
     {
         if dataset_copy.is_none() {
             // Record the mirror before any file is written, so that the catalog knows which dataset owns this path.
-            state.known.homes.push(state.new_copy_record(target, work));
+            state.dataset_status.homes.push(state.new_copy_record(target, work));
         }
         state.home_of(work).into_iter().for_each(copy_state::refilling);
         protection::begin(state, work);
@@ -187,7 +187,7 @@ pub(crate) fn sources(
     let may_fall_back = state.action.sync().allow_stale && !copies.is_empty();
     if may_fall_back
         && may_read_copies(state)
-        && let Some(outage) = &state.known.source_outage
+        && let Some(outage) = &state.dataset_status.source_outage
     {
         state.status.passes.source_problem.get_or_insert_with(|| outage.message.clone());
     }
@@ -202,7 +202,7 @@ pub(crate) fn sources(
             let message = format!("the sources could not be listed: {why}{advice}");
             return Err(state.fail(Reason::SourceUnreadable, &message));
         }
-        let remark = Some(rescan::version_remark(&state.known, Some(why)));
+        let remark = Some(rescan::version_remark(&state.dataset_status, Some(why)));
         state.status.operation.scan = Some(RequestedScan { remark, ..RequestedScan::default() });
         return Ok(copies);
     }
@@ -214,12 +214,12 @@ pub(crate) fn sources(
     // so a scan cannot confirm that those in a copy are current. A copy does not show which entries the sources leave
     // out, which `deleteForeign` and a sync between locations must not remove. And a PersistentVolumeClaim gets the
     // links that versions leave out.
-    let has_left_out = state.known.report.as_ref().is_some_and(|report| report.left_out > 0);
+    let has_left_out = state.dataset_status.report.as_ref().is_some_and(|report| report.left_out > 0);
     let needs_sources = inputs.operation.spec.copy.keeps_more_than_version()
         || state.action.mirror().delete_foreign
         || (has_left_out && inputs.operation.target_claim().is_some())
         || location_sync::applies(inputs.operation)
-        || state.known.has_unreadable_files();
+        || state.dataset_status.has_unreadable_files();
     let prefers_own_sources =
         |own_rate| needs_sources || !rate_of(&all_sources).is_some_and(|best_rate| prices.saves(own_rate, best_rate));
     let own_sources_rate = rate_of(&own_sources);
@@ -228,10 +228,12 @@ pub(crate) fn sources(
             .map_or(Ok(own_sources), |why| Err(state.wait(why)));
     }
     // A copy is cheaper, or the only place in reach. A scan must first confirm that it still matches the sources.
-    if let Some(why) = rescan::scan_first(&mut state.status.operation, &mut state.known, inputs.clusters, inputs.now) {
+    if let Some(why) =
+        rescan::scan_first(&mut state.status.operation, &mut state.dataset_status, inputs.clusters, inputs.now)
+    {
         return Err(state.wait(why));
     }
-    match rescan::problem(&state.known, inputs.clusters) {
+    match rescan::problem(&state.dataset_status, inputs.clusters) {
         None => Ok(if own_sources_rate.is_some() { all_sources } else { copies }),
         Some(why) if state.action.sync().allow_stale => {
             // With the problem recorded, the second call takes the branch for unreadable sources above.
@@ -249,7 +251,10 @@ pub(crate) fn sources(
 
 /// The clause that suggests `--allow-stale` when the sources cannot be listed.
 fn allow_stale_advice(state: &State<'_>) -> String {
-    format!("; to sync from a copy of what they had at {}, use --allow-stale", rescan::version_time(&state.known))
+    format!(
+        "; to sync from a copy of what they had at {}, use --allow-stale",
+        rescan::version_time(&state.dataset_status)
+    )
 }
 
 /// Whether a pass could not list the sources, and a copy could be read instead.
@@ -324,8 +329,8 @@ pub(crate) fn ended(
         accounts::advise_exact_mirror(state);
     }
     // With `maxDelete`, an agent treats a missing prefix as empty, so the hub must check for an empty source itself.
-    let had_files =
-        state.inputs.dataset.is_some_and(rescan::expects_files) || (spec.max_delete.is_some() && state.known.files > 0);
+    let had_files = state.inputs.dataset.is_some_and(rescan::expects_files)
+        || (spec.max_delete.is_some() && state.dataset_status.files > 0);
     let sync_options = state.action.sync();
     // Keys such as `a//b` are in no version, but show that the source is still there.
     let has_keys = result.account.is_some_and(|account| account.equal + account.copied > 0);

@@ -29,18 +29,19 @@ pub(crate) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
 
     // Find the complete copies of the version. Before any of them is trusted, a scan must confirm that it is current.
     let external_source = external::source(inputs.operation);
-    let root = state.chosen.as_ref().map(|chosen| &chosen.version.root).or(state.known.root.as_ref());
+    let root = state.chosen.as_ref().map(|chosen| &chosen.version.root).or(state.dataset_status.root.as_ref());
     let has_whole_version = |dataset_copy: &&DatasetCopy| {
         matches!(dataset_copy.state, CopyState::Ready | CopyState::Damaged) && root == Some(&dataset_copy.root)
     };
-    let complete_copies: Vec<DatasetCopy> = state.known.homes.iter().filter(has_whole_version).cloned().collect();
+    let complete_copies: Vec<DatasetCopy> =
+        state.dataset_status.homes.iter().filter(has_whole_version).cloned().collect();
     if external_source.is_none() && state.chosen.is_none() && state.status.copies.is_empty() {
         // Without a copy of the current version, the pass reads the sources directly, so it only waits for a scan that
         // is already running.
-        let wait_reason = if complete_copies.is_empty() && !kept::has_current_copy(&state.known) {
+        let wait_reason = if complete_copies.is_empty() && !kept::has_current_copy(&state.dataset_status) {
             rescan::running_scan(dataset, inputs.clusters, inputs.now)
         } else {
-            rescan::scan_first(&mut state.status.operation, &mut state.known, inputs.clusters, inputs.now)
+            rescan::scan_first(&mut state.status.operation, &mut state.dataset_status, inputs.clusters, inputs.now)
         };
         if let Some(why) = wait_reason {
             return state.wait(why);
@@ -48,7 +49,7 @@ pub(crate) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
     }
 
     // If the target Storage already has such a copy, check it instead of copying.
-    let may_lack_files = state.chosen.is_none() && state.known.has_unreadable_files();
+    let may_lack_files = state.chosen.is_none() && state.dataset_status.has_unreadable_files();
     if let Some(dataset_copy) = complete_copies
         .iter()
         .find(|dataset_copy| dataset_copy.is_in(target) && !dataset_copy.mirror && !may_lack_files)
@@ -62,7 +63,7 @@ pub(crate) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
         Err(why) => return state.fail(Reason::Invalid, &why),
     };
     let continued_copy = state
-        .known
+        .dataset_status
         .homes
         .iter()
         .find(|dataset_copy| dataset_copy.is_in(target) && dataset_copy.uri == uri.to_string())
@@ -82,7 +83,7 @@ pub(crate) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
         (None, Some(chosen)) => chosen.sources.clone(),
         (None, None) => route::sources_to_copy(dataset, inputs.storages),
     };
-    if state.known.is_scanned() {
+    if state.dataset_status.is_scanned() {
         route::prefer_objects(&mut sources, &uri);
     }
     start::copy(state, &Request { dataset, target, uri, task, verify: spec.verify }, &sources)
@@ -113,7 +114,7 @@ fn already_there(state: &mut State<'_>, dataset: &Dataset, dataset_copy: &Datase
     }
 
     // Check the copy and repair it, unless its agent is too old for a check by listing.
-    let replaces_others = state.known.homes.iter().any(|old_copy| {
+    let replaces_others = state.dataset_status.homes.iter().any(|old_copy| {
         is_replaced(state, dataset, old_copy, dataset_copy) && !has_shrunk(state, old_copy, dataset_copy)
     });
     let verify =
@@ -188,9 +189,9 @@ fn add_home<'s>(state: &'s mut State<'_>, work: &MigrateWork) -> Result<Option<&
             format!("Storage {target} was replaced meanwhile by one at another location"),
         ));
     }
-    state.known.homes.retain(|old| old.uri != copy.uri);
-    state.known.homes.push(copy);
-    Ok(state.known.homes.last_mut())
+    state.dataset_status.homes.retain(|old| old.uri != copy.uri);
+    state.dataset_status.homes.push(copy);
+    Ok(state.dataset_status.homes.last_mut())
 }
 
 /// Records the pass's target as an incomplete copy, with the files and bytes copied so far.
@@ -236,7 +237,7 @@ fn complete(state: &mut State<'_>, work: &MigrateWork, report: &MigrateReport) -
     // copying adds them, which changes the root, and the agent has compared everything else.
     let gains_digests = |root: &str| {
         let is_chosen = state.status.version.is_some();
-        state.known.version_of(root).is_some_and(|source_version| {
+        state.dataset_status.version_of(root).is_some_and(|source_version| {
             !source_version.digested || (is_chosen && source_version.has_root(&version.root))
         })
     };
@@ -320,13 +321,13 @@ pub(crate) fn retire_others(
     let mut remarks = String::new();
     // The new copy may itself have been marked for replacement. Clear that mark.
     state
-        .known
+        .dataset_status
         .homes
         .iter_mut()
         .filter(|copy| copy.id() == new_copy.id())
         .for_each(|copy| copy.keeping.replaced_by = None);
-    for old_copy in state.known.homes.clone().iter().filter(|old_copy| !old_copy.mirror) {
-        let is_needed = is_superseded && (state.known.is_current(old_copy) || new_copy.files == 0);
+    for old_copy in state.dataset_status.homes.clone().iter().filter(|old_copy| !old_copy.mirror) {
+        let is_needed = is_superseded && (state.dataset_status.is_current(old_copy) || new_copy.files == 0);
         let uri = &old_copy.uri;
         let should_remove = is_replaced(state, dataset, old_copy, new_copy) && !is_needed;
         if should_remove && has_shrunk(state, old_copy, new_copy) {
@@ -337,9 +338,10 @@ pub(crate) fn retire_others(
             );
             continue;
         }
-        let awaited_roots = if should_remove { kept::retire(&mut state.known, old_copy, new_copy) } else { Vec::new() };
+        let awaited_roots =
+            if should_remove { kept::retire(&mut state.dataset_status, old_copy, new_copy) } else { Vec::new() };
         if !awaited_roots.is_empty() {
-            let versions = kept::describe(&state.known, &awaited_roots);
+            let versions = kept::describe(&state.dataset_status, &awaited_roots);
             remarks += &format!("; the previous copy at {uri} stays until Storage {} has {versions}", new_copy.storage);
         } else if should_remove || old_copy.state == CopyState::Removing {
             remarks += &format!("; the previous copy at {uri} is being removed");

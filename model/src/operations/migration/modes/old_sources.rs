@@ -20,9 +20,9 @@ use crate::uri::redacted;
 
 /// Returns what a cutover has recorded about the dataset's old sources. If it has no such record, the root and file
 /// count come from the copy that became the source.
-fn recorded(known: &DatasetStatus, cutover: &Cutover) -> OldSources {
-    let mirror = known.homes.iter().find(|copy| cutover::is_mirror(cutover, copy));
-    let (root, files) = mirror.map_or((String::new(), known.files), |copy| (copy.root.clone(), copy.files));
+fn recorded(dataset_status: &DatasetStatus, cutover: &Cutover) -> OldSources {
+    let mirror = dataset_status.homes.iter().find(|copy| cutover::is_mirror(cutover, copy));
+    let (root, files) = mirror.map_or((String::new(), dataset_status.files), |copy| (copy.root.clone(), copy.files));
     cutover.old_sources.clone().unwrap_or(OldSources { root, files, ..OldSources::default() })
 }
 
@@ -41,7 +41,7 @@ pub(crate) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
     };
 
     // Reconstruct the dataset as it was before the cutover, and find an agent that can read its sources.
-    let old_sources = recorded(&state.known, cutover);
+    let old_sources = recorded(&state.dataset_status, cutover);
     let mut dataset_before_cutover = dataset.clone();
     dataset_before_cutover.status.iter_mut().for_each(cutover::end);
     for (mount, patterns) in dataset_before_cutover.spec.mounts.iter_mut().zip(old_sources.patterns) {
@@ -121,7 +121,7 @@ pub(crate) fn ended(state: &mut State<'_>, report: &MigrateReport) -> Next {
         return verified(state, dataset, cutover, result);
     }
     let files_now = result.changes.at_source();
-    let files_at_cutover = recorded(&state.known, cutover).files;
+    let files_at_cutover = recorded(&state.dataset_status, cutover).files;
     let losses = Changes {
         removed: files_at_cutover.saturating_sub(files_now),
         previous_files: files_at_cutover,
@@ -154,7 +154,7 @@ fn verified(state: &mut State<'_>, dataset: &Dataset, cutover: &Cutover, result:
     let operation_name = &state.inputs.operation.metadata.name;
     let remark = result.files.remark();
     let account = Account::of_report(compared + unchanged, &result.files);
-    let left_out_at_cutover = recorded(&state.known, cutover).left_out;
+    let left_out_at_cutover = recorded(&state.dataset_status, cutover).left_out;
     let left_out_now = LeftOutEntries::of(&result.files);
     let allows_any_left_out = matches!(state.action, MigrateAction::VerifyOldSource(options) if options.allow_left_out);
     if !result.changes.is_empty() {

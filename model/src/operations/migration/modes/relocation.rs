@@ -36,7 +36,7 @@ pub(crate) fn begin(state: &mut State<'_>) -> Next {
     let Some((dataset, cutover, target, uri)) = cutover_target else {
         return fail(state, "the dataset no longer reads from its Storage");
     };
-    if let Some(copy) = state.known.homes.iter().find(|copy| is_mirror(cutover, copy)).cloned()
+    if let Some(copy) = state.dataset_status.homes.iter().find(|copy| is_mirror(cutover, copy)).cloned()
         && let Err(next) = preconditions::check_claim(state, &copy)
     {
         return next;

@@ -23,13 +23,13 @@ use crate::uri::Uri;
 pub(crate) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
     let inputs = state.inputs;
     let spec = &state.inputs.operation.spec;
-    if let Some(engine) = state.known.engines.iter().find(|engine| engine.source) {
+    if let Some(engine) = state.dataset_status.engines.iter().find(|engine| engine.source) {
         return state.fail(
             Reason::Unsupported,
             &format!("{} holds the dataset's files: create a dataset on a copy", engine.name),
         );
     }
-    if let Some(rollback) = &state.known.rollback {
+    if let Some(rollback) = &state.dataset_status.rollback {
         let message = format!("it is rolled back to version {}: release that first", rollback.version);
         return state.fail(Reason::RolledBack, &message);
     }
@@ -56,10 +56,10 @@ pub(crate) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
         return state
             .wait(format!("waiting until {other_operation} has stopped its pass over the copy in {}", copy.storage));
     }
-    if state.known.homes.iter().any(|copy| copy.claim.caught_up) {
+    if state.dataset_status.homes.iter().any(|copy| copy.claim.caught_up) {
         // These copies were ahead of the restored hub, which has since read their newer descriptions. By starting this
         // cutover, the user has chosen to continue with this hub, so take the copies over.
-        let copies = state.known.homes.iter_mut();
+        let copies = state.dataset_status.homes.iter_mut();
         copies.filter(|copy| copy.claim.caught_up).for_each(|copy| claims::take_over(copy, inputs.now));
         return state.wait("taking over the copies that were ahead of the restored hub".to_owned());
     }
@@ -86,7 +86,8 @@ pub(crate) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
 /// Says what a real cutover would do to make the copy at `uri` the source with `version`.
 fn dry_run_message(state: &State<'_>, dataset: &Dataset, copy: &DatasetCopy, uri: &Uri, version: &Version) -> String {
     let go_back_step = if version.has_root(&copy.root) { "" } else { "go back, " };
-    let has_all_files = version.has_root(&copy.root) || state.known.homes.iter().any(|other| other.supplies(version));
+    let has_all_files =
+        version.has_root(&copy.root) || state.dataset_status.homes.iter().any(|other| other.supplies(version));
     let loss_warning = if has_all_files {
         ""
     } else {
@@ -109,16 +110,18 @@ fn check_source_is_lost(
 ) -> Result<(), Next> {
     let inputs = state.inputs;
     let is_version_chosen = !inputs.operation.spec.version.is_empty() || !state.status.copies.is_empty();
-    if is_version_chosen || state.known.source_problem().is_some() || dataset.sources().is_empty() {
+    if is_version_chosen || state.dataset_status.source_problem().is_some() || dataset.sources().is_empty() {
         return Ok(());
     }
-    if let Some(why) = rescan::scan_first(&mut state.status.operation, &mut state.known, inputs.clusters, inputs.now) {
+    if let Some(why) =
+        rescan::scan_first(&mut state.status.operation, &mut state.dataset_status, inputs.clusters, inputs.now)
+    {
         return Err(state.wait(why));
     }
-    if rescan::problem(&state.known, inputs.clusters).is_some() || state.known.files == 0 {
+    if rescan::problem(&state.dataset_status, inputs.clusters).is_some() || state.dataset_status.files == 0 {
         return Ok(());
     }
-    let advice = match state.known.protection.as_ref().and_then(|protection| protection.alarm.clone()) {
+    let advice = match state.dataset_status.protection.as_ref().and_then(|protection| protection.alarm.clone()) {
         Some(alarm) => alarm,
         None => format!(
             "if they are damaged, name the version to go back to, as in `fluvial cutover {}@{} --to {} --source-lost`; if they \
@@ -126,7 +129,7 @@ fn check_source_is_lost(
             dataset.metadata.name, version.number, copy.storage
         ),
     };
-    let message = format!("its source can be listed, and has {} files; {advice}", state.known.files);
+    let message = format!("its source can be listed, and has {} files; {advice}", state.dataset_status.files);
     Err(state.fail(Reason::SourceNotLost, &message))
 }
 
@@ -219,7 +222,7 @@ fn switch(
         protection.alarm = None;
         protection.tasks.retain(|task| task.running);
     }
-    state.known = switched_status;
+    state.dataset_status = switched_status;
     let message = format!(
         "the dataset now reads from {uri}, which was verified and has {}{lost_files}{}{later_version_remark}; later \
          changes at the old source are not in it; if that returns, `fluvial verify {} --old-source` lists them",
@@ -268,7 +271,7 @@ fn choose(state: &mut State<'_>, dataset: &Dataset) -> Result<(DatasetCopy, Vers
     let named_version = if reference.is_empty() {
         None
     } else {
-        match state.known.resolve_at(&reference, inputs.now).cloned() {
+        match state.dataset_status.resolve_at(&reference, inputs.now).cloned() {
             Ok(version) => Some(version),
             Err(why) => return Err(state.fail(Reason::NoSuchVersion, &format!("dataset \"{name}\" {why}"))),
         }
@@ -287,7 +290,7 @@ fn choose(state: &mut State<'_>, dataset: &Dataset) -> Result<(DatasetCopy, Vers
     let mut successors = dataset.successors();
     successors.retain(|(dataset_copy, _)| is_selected(dataset_copy));
     if let Some(version) = &named_version {
-        if !state.known.homes.iter().any(|dataset_copy| dataset_copy.has_files_of(version)) {
+        if !state.dataset_status.homes.iter().any(|dataset_copy| dataset_copy.has_files_of(version)) {
             let message = format!(
                 "no copy has kept {}: `fluvial dataset versions {name}` lists the restore points",
                 kept::label(version)
@@ -317,7 +320,7 @@ fn choose(state: &mut State<'_>, dataset: &Dataset) -> Result<(DatasetCopy, Vers
     }
     // No copy can become the source. Say for each one why not.
     let rejected_copies = state
-        .known
+        .dataset_status
         .homes
         .iter()
         .filter(|dataset_copy| is_selected(dataset_copy) && dataset_copy.state != CopyState::Removing);

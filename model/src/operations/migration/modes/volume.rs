@@ -46,7 +46,7 @@ pub(crate) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
     };
     // Until a scan has succeeded, the status does not say which cluster has the sources. Use the cluster that has
     // registered the dataset in that case.
-    for source in sources.iter_mut().filter(|source| source.cluster.is_none() && state.known.root.is_none()) {
+    for source in sources.iter_mut().filter(|source| source.cluster.is_none() && state.dataset_status.root.is_none()) {
         source.cluster = registration::cluster_of(dataset).map(str::to_owned);
     }
 
@@ -68,9 +68,9 @@ pub(crate) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
 /// pass accepts links that point outside the source, and reports other faults itself.
 pub(crate) fn lists_for_itself(state: &State<'_>, dataset: &Dataset) -> bool {
     let has_folder = dataset.spec.readable_mounts().into_iter().any(|(_, source)| source.is_local());
-    let is_located = state.known.source_cluster.is_some() || registration::cluster_of(dataset).is_some();
+    let is_located = state.dataset_status.source_cluster.is_some() || registration::cluster_of(dataset).is_some();
     state.inputs.operation.target_claim().is_some()
-        && rescan::failure(&state.known).is_some()
+        && rescan::failure(&state.dataset_status).is_some()
         && has_folder
         && is_located
 }

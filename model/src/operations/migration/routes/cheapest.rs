@@ -137,8 +137,8 @@ fn is_as_good(state: &State<'_>, source: &Source, target: &Storage) -> bool {
     };
 
     // The dataset's own sources qualify if they have been scanned and no particular version is chosen.
-    let Some(copy) = state.known.homes.iter().find(is_this_source) else {
-        return state.known.is_scanned() && state.chosen.is_none();
+    let Some(copy) = state.dataset_status.homes.iter().find(is_this_source) else {
+        return state.dataset_status.is_scanned() && state.chosen.is_none();
     };
     let updates_copy =
         |peer: &Peer<'_>| !peer.migration.spec.common.dry_run && peer.migration.target() == Some(copy.storage.as_str());
@@ -160,7 +160,7 @@ pub(crate) fn loses_attributes(state: &State<'_>, copy: &[Endpoint], target: &St
 /// Reorders the sources of a chosen version. Those that would lose the objects' attributes, and those that are known to
 /// be unreadable, go last.
 pub(crate) fn prefer_attributes(state: &State<'_>, sources: &mut [Source], target: &Storage) {
-    let is_unreadable = |source: &Source| state.known.source_problem().is_some() && !state.is_copy(source);
+    let is_unreadable = |source: &Source| state.dataset_status.source_problem().is_some() && !state.is_copy(source);
     sources.sort_by_key(|source| is_unreadable(source) || loses_attributes(state, &source.endpoints, target));
 }
 
@@ -174,7 +174,7 @@ pub(crate) fn onward(
     let source = Source {
         endpoints: vec![sites::endpoint_of(from)?],
         cluster: Some(from.spec.cluster.clone()),
-        root: state.known.root.clone(),
+        root: state.dataset_status.root.clone(),
         maybe_shared: false,
         is_mirror: false,
         has_outage: false,

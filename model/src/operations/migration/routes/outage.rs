@@ -35,7 +35,9 @@ pub(crate) fn readable(state: &State<'_>, sources: &[Source]) -> Vec<Source> {
     if !state.status.passes.unreadable.is_empty() && state.inputs.operation.spec.mode.makes_new_copy() {
         // A partial copy of the current version exists, so the rest must be of the same version, whichever source
         // supplies it.
-        readable.iter_mut().for_each(|source| source.root = source.root.take().or_else(|| state.known.root.clone()));
+        readable
+            .iter_mut()
+            .for_each(|source| source.root = source.root.take().or_else(|| state.dataset_status.root.clone()));
     }
     readable
 }
@@ -83,13 +85,13 @@ pub(crate) fn note_problem(
 /// When a sync or a cutover cannot list the sources, requests a scan to find out whether they are gone.
 pub(crate) fn doubt_source(state: &mut State<'_>, reason: &Reason) {
     let since = state.status.operation.problem.as_ref().map_or(state.inputs.now, |problem| problem.since);
-    let is_doubtful =
-        [Reason::SourceUnreadable, Reason::Unreachable].contains(reason) && state.known.scanned_time < Some(since);
+    let is_doubtful = [Reason::SourceUnreadable, Reason::Unreachable].contains(reason)
+        && state.dataset_status.scanned_time < Some(since);
     let spec = &state.inputs.operation.spec;
     let may_give_up = matches!(spec.mode, MigrateMode::Sync | MigrateMode::Cutover)
         && state.status.operation.progress.bytes_done == 0;
     if is_doubtful && (spec.follow.is_some() || may_give_up) {
-        availability::request_scan(&mut state.known);
+        availability::request_scan(&mut state.dataset_status);
     }
 }
 
@@ -106,7 +108,7 @@ pub(crate) fn gives_up_sources(state: &mut State<'_>, work: &MigrateWork) -> boo
     if !is_overdue || spec.follow.is_some() || !work.updates_mirror() || work.root.is_some() {
         return false;
     }
-    let why = state.known.source_problem().map(str::to_owned);
+    let why = state.dataset_status.source_problem().map(str::to_owned);
     state.status.passes.source_problem = why.or(state.status.passes.source_problem.take());
     state.status.passes.source_problem.is_some()
 }

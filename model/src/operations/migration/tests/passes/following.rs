@@ -44,7 +44,7 @@ impl Fleet {
 
     fn poll(&mut self) {
         let World { operation, dataset, storages, clusters, .. } = &self.run.world;
-        let watchers = Watchers { dataset, known: dataset.status.as_ref().unwrap(), storages, clusters };
+        let watchers = Watchers { dataset, dataset_status: dataset.status.as_ref().unwrap(), storages, clusters };
         let now = self.run.now.as_second().unsigned_abs();
         let mut before = std::mem::take(&mut self.polls);
         for (cluster, work) in
