@@ -1,7 +1,10 @@
 //! Tests of the choice of sources and routes.
 
+use std::collections::BTreeSet;
+
 use super::*;
 use crate::kinds::{ClusterSpec, ClusterStatus, SecretKeySelector, StorageSpec};
+use crate::protocol::desired::Endpoint;
 
 fn clusters(states: &[(&str, ClusterState)]) -> BTreeMap<String, Cluster> {
     states
