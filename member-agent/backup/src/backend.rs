@@ -32,12 +32,12 @@ impl Backend {
         })
     }
 
-    /// Like `convert_error`, for a read. If a pack file is missing or truncated, the recorded error says that the
-    /// repository is damaged, because `stop` keeps only the first error.
+    /// Like `convert_error`, but reports a missing or truncated pack as damage to the repository.
     fn convert_read(&self, kind: FileType, id: &Id, read: Result<Bytes, TransferError>) -> RusticResult<Bytes> {
         if let (FileType::Pack, Err(error)) = (kind, &read)
             && let Some(damage) = damage_behind(error, self.files.backend(), id)
         {
+            // Record the damage first, because `stop` keeps only the first error.
             self.stop.fail(damage);
         }
         self.convert_error(read)

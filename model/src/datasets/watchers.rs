@@ -72,8 +72,8 @@ impl<'a> Watchers<'a> {
         if !follower.fans_out() {
             return Some(vec![mirror(follower.target()?, status.plan.as_ref())?]);
         }
-        // A follower with several targets plans again in each round. Its mirrors are found without the plans, so that
-        // the polls are not interrupted.
+        // A follower with several targets plans again in each round, and has no plans meanwhile. Take its mirrors from
+        // the dataset's copies instead, so that polling goes on.
         let mirror_copies =
             self.dataset_status.homes.iter().filter(|copy| copy.mirror && !self.dataset.has_source_in(copy));
         let mut mirrors = Vec::new();

@@ -92,7 +92,7 @@ fn begin(state: &mut State<'_>) -> Next {
         return Next::Idle;
     }
     // Between passes, a follower keeps showing the result of its last pass.
-    if state.action.sync().follow.is_some() && state.inputs.dataset.is_some() && !follow::is_due(state) {
+    if state.action.sync().follow.is_some() && state.inputs.dataset.is_some() && !follow::may_begin_pass(state) {
         return Next::Idle;
     }
     if operation.follows() {
@@ -224,7 +224,7 @@ fn advance(state: &mut State<'_>, cluster: &str, work: &MigrateWork) -> Next {
             next => next,
         },
         Task::Check if work.imports_kept() => modes::import::ended(state, &work, &report),
-        Task::Check => modes::check::ended(state, &work, &report),
+        Task::Check => modes::check::record_result(state, &work, &report),
         _ if routes::outage::fails_over(state, &work, &report) => fail_over(state, &work, &report),
         Task::Mirror { .. } if modes::mirror::falls_back(state, &work, &report) => Next::Continue,
         _ if work.is_dry_run()

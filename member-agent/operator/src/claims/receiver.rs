@@ -103,8 +103,10 @@ pub async fn reconcile(
     if let Some(why) = refusal(work, &claim, security, is_asked_here) {
         return remove(client, work).await.map(|()| State::Refused(why));
     }
-    // A new volume belongs to root, so the pod runs as root where the namespace admits that.
-    let is_root = work.keeps_owners() || (!security.is_restricted && security.default_user.is_some());
+    // Only root can set owners. A new volume also belongs to root, so the pod runs as root wherever the namespace
+    // admits that. It does not if it is restricted, or if the platform assigns the users of its pods.
+    let admits_root = !security.is_restricted && security.default_user.is_some();
+    let is_root = work.keeps_owners() || admits_root;
     let id = id(&work.operation);
     let users = claim_sharing::users(client, namespace).await?;
     // Do not sync into a claim that an application uses. If the sync replaced a file that the application has open, the

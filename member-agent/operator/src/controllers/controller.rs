@@ -279,8 +279,8 @@ impl Context {
         })
     }
 
-    /// Makes a Dataset that the hub placed here a user's own, after the user has applied a manifest over it. This
-    /// removes the labels that mark it as managed by Fluvial.
+    /// Hands a Dataset that the hub placed here over to the user who has applied a manifest over it, by removing the
+    /// labels that mark it as managed by Fluvial.
     async fn hand_over_to_user(&self, dataset: &Dataset) -> Result<(), Error> {
         let meta = &dataset.metadata;
         let datasets = Api::<DynamicObject>::namespaced_with(self.client.clone(), &meta.namespace, &self.kind);

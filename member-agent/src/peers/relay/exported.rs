@@ -131,17 +131,20 @@ impl ExportedBackend {
         Ok(request.encode())
     }
 
-    /// Returns the current exporter's name and a relay to it.
+    /// Returns the name of the pod or node that now exports the files, and a relay to it.
     fn relay(&self, is_listing: bool) -> Result<(String, RelayBackend), TransferError> {
         let (exporter, why_missing) = match &self.namespace {
+            // A PersistentVolumeClaim is exported by a pod in its namespace.
             Some(namespace) => (
                 self.sharing.exporter_of(&format!("{namespace}/{}", self.path)),
                 "no pod exports the claim to read from (yet): check the namespace's Deployments with the label \
                  fluvial.io/claims-of, which are created by an agent installed in its cluster",
             ),
+            // A cache engine's files are exported by the node of its first worker.
             None if let Some(uid) = self.path.strip_prefix(ENGINE_EXPORT) => {
                 (self.sharing.master(uid), "its first worker is not connected")
             }
+            // A host directory is exported by any node that has it.
             None => (self.sharing.machine(&self.rules), "no node that has it is connected and responding"),
         };
         let (exporter, channel) = exporter.ok_or_else(|| TransferError::Unreachable {

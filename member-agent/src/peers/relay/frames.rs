@@ -60,9 +60,10 @@ fn best_stride(data: &[u8], strides: &[usize]) -> Option<usize> {
     if data.len() <= SLICES * SLICE {
         return Some(1);
     }
-    // The length is a multiple of four, so that all slices begin at the same byte of a two-byte or four-byte number.
-    let section = data.len() / SLICES / 4 * 4;
-    let slices: Vec<&[u8]> = data.chunks_exact(section).map(|section| &section[..SLICE]).collect();
+    // Round each section's length down to a multiple of four, so that every slice stays aligned with the data's two-byte
+    // or four-byte numbers.
+    let section_length = data.len() / SLICES / 4 * 4;
+    let slices: Vec<&[u8]> = data.chunks_exact(section_length).map(|section| &section[..SLICE]).collect();
     let sample = slices.concat();
     let sizes = strides.iter().filter_map(|stride| Some((compress(&sample, *stride)?.len(), *stride)));
     sizes.min().map(|(_, stride)| stride)

@@ -180,7 +180,7 @@ impl Round<'_> {
         let Inputs { operation, storages, dependency_state, now, .. } = state.inputs;
         let spec = &operation.spec;
         let may_start = spec.common.dry_run || dependency::check(&mut state.status.operation, dependency_state, now);
-        if !may_start || !follow::is_due(state) {
+        if !may_start || !follow::may_begin_pass(state) {
             return Err(Next::Idle);
         }
         if self.targets.is_empty()

@@ -118,8 +118,8 @@ fn resume_passes(operation: &DataMigrate, follow: &mut FollowStatus, now: Timest
 }
 
 /// Returns whether the next pass may begin now. For a follower, changes at the source can make it due early; the
-/// changed paths are then handed to that pass.
-pub(super) fn is_due(state: &mut State<'_>) -> bool {
+/// changed paths are then handed to that pass. This also records in the status which changes have been seen.
+pub(super) fn may_begin_pass(state: &mut State<'_>) -> bool {
     let operation = state.inputs.operation;
     let now = state.inputs.now;
     state.status.passes.next_time.take_if(|time| *time <= now);

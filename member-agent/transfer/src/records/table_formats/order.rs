@@ -63,12 +63,13 @@ pub(crate) fn to_write(commits: Vec<Planned>, exists: impl Fn(&RelativePath) -> 
     })
 }
 
-/// Orders the commits of a Delta table. A checkpoint comes after its commit. If the target's log can be continued, it
-/// is written without gaps, because streaming readers fail on a gap. Otherwise the newest checkpoint makes the table
-/// readable, and the commits before it need no order.
+/// Orders the commits and checkpoints of a Delta table, so that the target is readable after every wave.
 ///
-/// The exception is a log that has fallen too far behind to be continued. There the checkpoint goes just before its
-/// commit, since no reader can cross the gap without it.
+/// - If the target's log can be continued, the commits are written one at a time, because streaming readers fail on a
+///   gap. The checkpoints follow.
+/// - If the target has no log, the newest checkpoint's commit is written first, and then that checkpoint.
+/// - If the target's log has fallen too far behind, that checkpoint goes before its commit, since no reader can cross
+///   the gap without it.
 fn delta(table: &[Planned], exists: &impl Fn(&RelativePath) -> bool) -> Waves {
     let with_role = |role: fn(Role) -> bool| table.iter().filter(move |(_, commit)| role(commit.role));
     let logs = with_role(|role| matches!(role, Role::Log(_)));
@@ -86,11 +87,11 @@ fn delta(table: &[Planned], exists: &impl Fn(&RelativePath) -> bool) -> Waves {
         // Write the newest checkpoint and its commit, then all older files, and then the later commits one at a time.
         let is_newest = |planned: &&Planned| version(planned) == checkpoint_version;
         let is_older = |planned: &&Planned| version(planned) < checkpoint_version;
-        let mut checkpoint_waves = [logs.clone().filter(is_newest), checkpoints.clone().filter(is_newest)].map(paths);
-        let has_older_log = first_new_commit.and_then(|(path, _)| path.parent()).is_some_and(|log| exists(&log));
-        if has_older_log {
-            checkpoint_waves.reverse();
-        }
+        let newest_commit = paths(logs.clone().filter(is_newest));
+        let newest_checkpoint = paths(checkpoints.clone().filter(is_newest));
+        let target_has_log = first_new_commit.and_then(|(path, _)| path.parent()).is_some_and(|log| exists(&log));
+        let checkpoint_waves =
+            if target_has_log { [newest_checkpoint, newest_commit] } else { [newest_commit, newest_checkpoint] };
         let older_waves = [logs.clone().filter(is_older), checkpoints.filter(is_older)].map(paths);
         [
             checkpoint_waves.into(),

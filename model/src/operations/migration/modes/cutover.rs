@@ -76,7 +76,7 @@ pub(crate) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
     }
     // The deadline is set after the first pass. Every later pass may be the proof, so the writers must be paused.
     if state.status.passes.deadline.is_some()
-        && follow::is_due(state)
+        && follow::may_begin_pass(state)
         && let Err(next) = hold_writers(state, dataset)
     {
         return next;

@@ -61,7 +61,7 @@ pub(crate) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
     }
 
     // Wait until a pass is due, and until no other operation is replacing the dataset's source.
-    if !follow::is_due(state) {
+    if !follow::may_begin_pass(state) {
         return Next::Idle;
     }
     let mut peers = inputs.peers.iter().map(|peer| peer.migration);

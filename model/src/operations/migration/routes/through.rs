@@ -14,7 +14,7 @@ use crate::transfer::{Payload, Traffic};
 const WORTHWHILE: f64 = 0.9;
 
 /// Builds the route through the relay cluster that `spec.through` names, or the reason why that is impossible. Returns
-/// `None` if no relay is named, or if the first of `sources` is a copy.
+/// `None` if no relay is named, or if the first of `sources` is a copy in a folder.
 pub(crate) fn chosen(
     state: &State<'_>,
     prices: &Prices<'_>,
@@ -22,8 +22,9 @@ pub(crate) fn chosen(
     target: &Storage,
 ) -> Option<Result<Route, NoRoute>> {
     let operation = state.inputs.operation;
-    let named = &operation.spec.through;
-    let through = if operation.fans_out() { route::through_for(named, Some(target)) } else { named };
+    let requested_relay = &operation.spec.through;
+    let through =
+        if operation.fans_out() { route::through_for(requested_relay, Some(target)) } else { requested_relay };
     let source = sources.first().filter(|source| !source.endpoints.iter().any(|endpoint| endpoint.is_folder_copy))?;
     (!through.is_empty()).then(|| relayed_route(state, prices, through, source, target))
 }
