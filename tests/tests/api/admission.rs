@@ -150,7 +150,10 @@ fn a_schedule_goes_on_with_a_dataset_that_has_taken_over_the_copies() {
     let rename = |old: &str, new: &str| {
         api.path_dataset(new, &up.folder().join("first"));
         let path = format!("/apis/data.fluid.io/v1alpha1/namespaces/default/datasets/{old}/copies?to={new}");
-        api.kubectl(&["create", "--raw", &path, "-f", "/dev/null"]).unwrap();
+        // A further run of the schedule may have begun, and the hub refuses the transfer until it has ended.
+        wait_for(DEADLINE, "the transfer of the copies", || {
+            api.kubectl(&["create", "--raw", &path, "-f", "/dev/null"])
+        });
         run(api, &format!("dataset delete {old}"), 0, "deleted");
     };
     rename("d", "other");
