@@ -1,26 +1,47 @@
 //! The `rustic_core` backend over [`Files`].
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, Weak};
 
 use bytes::Bytes;
+use fluvial_base::poison::Locked as _;
 use fluvial_transfer::TransferError;
 use rustic_core::{BytesList, FileType, Id, ReadBackend, RusticResult, WriteBackend};
 
+use crate::BackupError;
 use crate::files::{Files, Folder, RepositoryPath};
+use crate::lock::{Held, Lock};
 use crate::packs::damage_behind;
 use crate::stop::Stop;
 
 pub(crate) struct Backend {
     files: Arc<Files>,
     stop: Stop,
+    /// The lock that the work holds, if any.
+    lock: Mutex<Weak<Held>>,
     /// The number of ranged reads of pack files so far.
     pub(crate) blob_reads: AtomicU64,
 }
 
 impl Backend {
     pub(crate) fn new(files: Arc<Files>, stop: Stop) -> Self {
-        Self { files, stop, blob_reads: AtomicU64::new(0) }
+        Self { files, stop, lock: Mutex::default(), blob_reads: AtomicU64::new(0) }
+    }
+
+    /// Makes every change depend on `lock`, until that is dropped.
+    pub(crate) fn rely_on(&self, lock: &Lock) {
+        *self.lock.locked() = lock.held();
+    }
+
+    /// Fails if the work has taken a lock and lost it.
+    pub(crate) fn confirm_lock(&self) -> Result<(), BackupError> {
+        let lock = self.lock.locked().upgrade();
+        lock.map_or(Ok(()), |lock| lock.confirm())
+    }
+
+    /// Whether the work may still change the repository. If not, `stop` has the reason.
+    pub(crate) fn may_change(&self) -> bool {
+        !self.stop.stopped() && self.confirm_lock().map_err(|error| self.stop.fail(error)).is_ok()
     }
 
     /// Records an error in `stop`, where the operation's caller finds it, and passes only a placeholder to
@@ -104,14 +125,14 @@ impl WriteBackend for Backend {
     }
 
     fn write_bytes(&self, kind: FileType, id: &Id, _cacheable: bool, content: BytesList) -> RusticResult<()> {
-        if self.stop.stopped() {
+        if !self.may_change() {
             return Err(Stop::placeholder_error());
         }
         self.convert_error(self.files.write(repository_path(kind, &name_of(id)), content.slice()))
     }
 
     fn remove(&self, kind: FileType, id: &Id, _cacheable: bool) -> RusticResult<()> {
-        if self.stop.stopped() {
+        if !self.may_change() {
             return Err(Stop::placeholder_error());
         }
         self.convert_error(self.files.remove(repository_path(kind, &name_of(id))))

@@ -49,22 +49,18 @@ pub enum BackupError {
         version: u32,
     },
     /// Another process holds a conflicting lock.
-    #[error("repository {backend} is locked by {holder}")]
+    #[error("repository {backend} is locked by {holder}; if that process has ended, run `restic unlock`")]
     Locked {
         /// The repository's location, without secrets.
         backend: String,
         /// The process and host that hold the lock, and the lock's time.
         holder: String,
     },
-    /// Our lock could not be renewed, and others will soon consider it stale.
-    #[error(
-        "repository {backend}: the lock could not be renewed for {minutes} minutes, so nothing more will be written"
-    )]
+    /// Somebody has removed our lock, so a prune may have deleted what the work relies on.
+    #[error("repository {backend}: somebody removed the lock of this work, which must begin again")]
     LockLost {
         /// The repository's location, without secrets.
         backend: String,
-        /// Minutes since the last renewal.
-        minutes: u64,
     },
     /// The repository is corrupt.
     #[error("repository {backend} is damaged: {what}")]

@@ -201,7 +201,9 @@ impl Repository {
     }
 
     pub(crate) fn lock(&self, exclusive: bool) -> Result<Lock, BackupError> {
-        Lock::take(self.files.clone(), self.cipher.clone(), exclusive, self.stop.clone())
+        let lock = Lock::take(self.files.clone(), self.cipher.clone(), exclusive, self.stop.clone())?;
+        self.store.rely_on(&lock);
+        Ok(lock)
     }
 
     /// Takes a shared lock for work that only reads. Returns `None` if the lock cannot be written, as on a full or
@@ -256,12 +258,17 @@ impl Repository {
 
     /// Writes a snapshot whose trees and contents are durable, and returns it with its id.
     pub(crate) fn commit(&self, mut snapshot: SnapshotFile) -> Result<SnapshotFile, BackupError> {
-        // The lock may have been lost meanwhile.
-        self.stop.settle(Ok(()))?;
+        self.stop.settle(self.store.confirm_lock())?;
         let encrypted = self.cipher.encrypt_json(&snapshot, None);
         let name = file_name(&encrypted);
         snapshot.id = self.convert_error("write the snapshot", name.parse())?;
-        self.files.write(RepositoryPath::In(Folder::Snapshots, &name), &[encrypted.into()])?;
+        let path = RepositoryPath::In(Folder::Snapshots, &name);
+        self.files.write(path, &[encrypted.into()])?;
+        // The machine may have slept between the check and the write.
+        if let Err(error) = self.store.confirm_lock() {
+            self.files.remove(path)?;
+            return Err(error);
+        }
         Ok(snapshot)
     }
 
@@ -385,6 +392,7 @@ impl Repository {
         }
         self.convert_error("prune", self.inner.prune(&options, plan))?;
         // Every writer holds a lock, so whatever is unfinished now was left by a process that has died.
+        self.store.confirm_lock()?;
         self.files.remove_unfinished()?;
         Ok(expired_ids.len())
     }

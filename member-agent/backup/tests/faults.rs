@@ -53,8 +53,9 @@ async fn corrupt_pack_is_found_by_read_data_check() {
 }
 
 // Promise: backups/locks
+// Promise: backups/abandoned-locks
 #[tokio::test]
-async fn restic_locks_are_respected_and_stale_ones_removed() {
+async fn restic_locks_are_respected_until_restic_removes_them() {
     let bench = Bench::new().await;
     fs::write(bench.path("source/f"), noise(1, 1000)).unwrap();
     let locks = || files_below(&bench.path("repository/locks"));
@@ -79,9 +80,13 @@ async fn restic_locks_are_respected_and_stale_ones_removed() {
     assert!(error.to_string().contains(&restic.id().to_string()), "{error}");
     bench.save(&bench.path("source")).await.unwrap();
     assert_eq!(locks().len(), 1, "a backup takes a shared lock and removes it afterwards");
-    // A killed restic leaves its lock behind.
+    // The lock of a killed restic looks like that of one which runs in a container with this host's name.
     restic.kill().unwrap();
     restic.wait().unwrap();
+    bench.save(&bench.path("source")).await.unwrap();
+    let error = bench.with_repository(|repository| repository.prune(&Retention::default(), None)).await.unwrap_err();
+    assert!(error.to_string().contains("restic unlock") && locks().len() == 1, "{error}");
+    bench.restic(&["unlock"]).unwrap();
     bench.with_repository(move |repository| repository.prune(&retention, None)).await.unwrap();
     assert!(locks().is_empty());
 }
@@ -261,3 +266,39 @@ async fn a_damaged_snapshot_file_is_named_and_blocks_neither_backups_nor_other_s
     assert!(latest.to_string().contains(&damaged), "{latest}");
     bench.with_repository(|open| open.prune(&Retention::default(), None)).await.unwrap_err();
 }
+
+// Promise: backups/lost-lock
+#[tokio::test(flavor = "multi_thread")]
+async fn a_prune_that_has_lost_its_lock_deletes_nothing() {
+    let bench = Bench::new().await;
+    for seed in 0..2 {
+        fs::write(bench.path("source/f"), noise(seed, 1 << 20)).unwrap();
+        bench.save(&bench.path("source")).await.unwrap();
+    }
+    let before = files_below(&bench.path("repository"));
+    // Hold the prune where it reads the index, after it has taken its lock.
+    let index = files_below(&bench.path("repository/index")).remove(0);
+    let mut holder = std::process::Command::new("python3")
+        .args(["-c", HOLD_UNTIL_UNLOCKED])
+        .args([index, bench.path("repository")])
+        .env("RESTIC_PASSWORD", PASSWORD)
+        .stdout(std::process::Stdio::piped())
+        .spawn()
+        .unwrap();
+    std::io::Read::read_exact(holder.stdout.as_mut().unwrap(), &mut [0]).unwrap();
+    let retention = Retention { last: Some(1), ..Retention::default() };
+    let error = bench.with_repository(move |repository| repository.prune(&retention, None)).await.unwrap_err();
+    assert!(holder.wait().unwrap().success());
+    assert!(matches!(error, BackupError::LockLost { .. }), "{error}");
+    assert_eq!(files_below(&bench.path("repository")), before);
+}
+
+/// Takes a lease on a file, which makes the next process that opens it wait, and meanwhile has restic remove all locks.
+const HOLD_UNTIL_UNLOCKED: &str = r#"
+import fcntl, os, signal, subprocess, sys
+signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGIO])
+fcntl.fcntl(os.open(sys.argv[1], os.O_RDWR), fcntl.F_SETLEASE, fcntl.F_WRLCK)
+print(flush=True)
+assert signal.sigtimedwait([signal.SIGIO], 120)
+subprocess.run(["restic", "-q", "--no-cache", "-r", sys.argv[2], "unlock", "--remove-all"], check=True)
+"#;

@@ -15,7 +15,7 @@ use fluvial_transfer::backend::{Capabilities, Detail, Found, Reader, Tag};
 use fluvial_transfer::{Access, TransferError};
 use tokio::sync::mpsc;
 
-use crate::support::{Bench, describe, files_below, noise};
+use crate::support::{Bench, PASSWORD, describe, files_below, noise, restic};
 
 /// The size in bytes of a file that is large enough to be read in two parts.
 const LARGE: usize = 5 << 20;
@@ -236,6 +236,35 @@ async fn a_backup_holds_a_lock_while_it_reads() {
     });
     let saved = run(&bench, job).await.unwrap();
     assert_eq!((saved.bytes_read, saved.files), (10, Summary::default()));
+}
+
+// Promise: backups/lost-lock
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_whose_lock_is_removed_for_a_prune_writes_nothing_that_names_lost_data() {
+    // The second source needs no new contents, since it has only those of a forgotten snapshot.
+    for has_stored_contents in [false, true] {
+        let bench = bench_with("large z").await;
+        if has_stored_contents {
+            let id = bench.save(&bench.path("source")).await.unwrap().snapshot.id;
+            bench.restic(&["forget", &id]).unwrap();
+        }
+        let repository = bench.path("repository");
+        let pruned = std::sync::Once::new();
+        let job = hooked(&bench, Detail::Full, move |name, offset| {
+            if name == "z" && offset.is_some() {
+                pruned.call_once(|| {
+                    restic(&repository, PASSWORD, &["unlock", "--remove-all"]).unwrap();
+                    restic(&repository, PASSWORD, &["prune"]).unwrap();
+                });
+            }
+            Ok(())
+        });
+        let error = run(&bench, job).await.unwrap_err();
+        assert!(matches!(error, BackupError::LockLost { .. }) && error.is_transient(), "{error}");
+        assert_eq!(files_below(&bench.path("repository/snapshots")).len(), 0);
+        bench.save(&bench.path("source")).await.unwrap();
+        bench.restic(&["check", "--read-data"]).unwrap();
+    }
 }
 
 // Promise: backups/source-first

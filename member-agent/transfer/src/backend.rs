@@ -317,7 +317,7 @@ impl dyn Reader {
     pub(crate) fn attributes_to_write(&self, path: &RelativePath, read: &Attributes) -> Attributes {
         let mut attributes = read.clone();
         if !self.keeps_attributes() && attributes.content_type.is_none() {
-            attributes.content_type = mime_guess::from_path(path.as_str()).first_raw().map(str::to_owned);
+            attributes.content_type = Attributes::type_of(path);
         }
         attributes
     }

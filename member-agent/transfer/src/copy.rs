@@ -84,6 +84,7 @@ pub fn copy_between(
 ) -> BoxFuture<'static, Result<CopyReport, TransferError>> {
     async move {
         job.check()?;
+        attributes::groups::follow(&sources, &*target);
         let cancel = ctx.cancel.clone();
         let buffered = Buffered::default();
         let stopped = cancel.cancelled().then(|()| buffered.drain(STOP_LIMIT));

@@ -22,6 +22,7 @@ pub use self::claims::Comparison;
 use self::claims::Records;
 pub use self::types::{Intent, NearbyPlace, Reach};
 use crate::access::location::Location;
+use crate::backend::local::blocking;
 use crate::records::description::{Fetch, Update};
 use crate::records::journal::Journal;
 use crate::{BlockStore, TransferError};
@@ -96,6 +97,20 @@ impl Gate {
             None => {}
         }
         Ok(Permit { gate: self.clone() })
+    }
+
+    /// Fails if the target is a copy in a folder whose file system is not mounted, unless the work takes it over.
+    pub(crate) async fn check_disk(&self) -> Result<(), TransferError> {
+        let Some(records) = self.records.as_ref().filter(|records| !records.token.take_over) else { return Ok(()) };
+        let (journal, target) = (records.journal.clone(), self.target.clone());
+        blocking(move || disks::check(&journal, &target)).await
+    }
+
+    /// Records the file system that a copy in a folder is on now, for [`Self::check_disk`].
+    pub(crate) async fn remember_disk(&self) -> Result<(), TransferError> {
+        let Some(records) = &self.records else { return Ok(()) };
+        let (journal, target) = (records.journal.clone(), self.target.clone());
+        blocking(move || disks::remember(&journal, &target)).await
     }
 
     /// Returns the first nearby place that overlaps a target on a server. It may write probe files to find out.

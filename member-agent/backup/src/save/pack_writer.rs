@@ -10,6 +10,7 @@ use fluvial_transfer::TransferError;
 use tokio::runtime::Handle;
 
 use super::pack::{IndexFile, IndexedPack, Pack};
+use crate::backend::Backend;
 use crate::cipher::{Cipher, file_name};
 use crate::files::{Files, Folder, RepositoryPath};
 use crate::repository::Repository;
@@ -23,6 +24,7 @@ const INDEX_INTERVAL: Duration = Duration::from_mins(1);
 
 pub(super) struct PackWriter {
     files: Arc<Files>,
+    store: Arc<Backend>,
     cipher: Cipher,
     compression: Option<i32>,
     stop: Stop,
@@ -62,6 +64,7 @@ impl PackWriter {
         };
         Arc::new(Self {
             files: repository.files.clone(),
+            store: repository.store.clone(),
             cipher: repository.cipher.clone(),
             compression,
             stop: repository.stop.clone(),
@@ -115,8 +118,8 @@ impl PackWriter {
         let index = IndexFile { packs: std::mem::take(&mut state.unindexed) };
         state.last_index = Instant::now();
         drop(state);
-        // A stopped backup writes no index: it may have lost its lock, and a prune may then have deleted these packs.
-        if index.packs.is_empty() || self.stop.stopped() {
+        // Without the lock, a prune may have deleted these packs.
+        if index.packs.is_empty() || !self.store.may_change() {
             return Ok(());
         }
         let encrypted = self.cipher.encrypt_json(&index, self.compression);

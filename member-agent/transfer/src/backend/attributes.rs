@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
+use fluvial_base::manifest::RelativePath;
 use fluvial_base::poison::Locked as _;
 use http::HeaderMap;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
@@ -88,6 +89,11 @@ pub struct Attributes {
 }
 
 impl Attributes {
+    /// The content type of a path's extension.
+    pub(crate) fn type_of(path: &RelativePath) -> Option<String> {
+        mime_guess::from_path(path.as_str()).first_raw().filter(|kind| *kind != UNTYPED).map(str::to_owned)
+    }
+
     /// Returns the warning that a copy into a file system loses these attributes, or `None` if there are none worth
     /// mentioning.
     pub fn dropped_by_folders(&self) -> Option<String> {

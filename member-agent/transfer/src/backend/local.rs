@@ -7,6 +7,7 @@
 mod acl;
 mod directory;
 mod files;
+mod groups;
 pub(super) mod in_place;
 mod losses;
 mod ownership;
@@ -16,9 +17,9 @@ mod write;
 mod writers;
 
 use std::any::Any;
-use std::fs::{File as FsFile, Metadata};
+use std::fs::{File as FsFile, Metadata, Permissions};
 use std::io;
-use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::{MetadataExt, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -32,6 +33,7 @@ use tokio::sync::mpsc;
 
 use self::files::{Inner, View, hash_range, mtime_of, read_range, tag_of};
 pub use self::files::{is_temporary, temporary_name};
+use self::groups::Groups;
 pub use self::threads::{blocking, on_one_thread};
 pub(crate) use self::walk::EXACT;
 use super::attributes::Attributes;
@@ -75,6 +77,7 @@ impl LocalBackend {
                 calls: Calls::default(),
                 skips_unsupported: false,
                 skipped: SkipLog::default(),
+                groups: Groups::default(),
                 view: View::default(),
             }),
         }
@@ -271,6 +274,10 @@ impl Owners for LocalBackend {
         blocking(move || paths.iter().map(read).collect()).await
     }
 
+    fn as_local(&self) -> Option<&Self> {
+        Some(self)
+    }
+
     fn as_writable(&self) -> Option<&dyn SetOwners> {
         Some(self)
     }
@@ -418,7 +425,12 @@ impl Reader for LocalBackend {
 #[dyn_async]
 impl StorageBackend for LocalBackend {
     async fn set_directory_mode(&self, path: &RelativePath, mode: u32) -> Result<(), TransferError> {
-        self.run("set mode", path, move |inner, full| write::set_directory_mode(&inner.root, full, mode)).await
+        let below = path.clone();
+        self.run("set mode", path, move |inner, full| {
+            let directory = write::open_inside(&inner.root, full)?;
+            directory.set_permissions(Permissions::from_mode(inner.groups.give(&below, &directory, mode)?))
+        })
+        .await
     }
 
     async fn hard_link(&self, path: &RelativePath, from: &dyn Reader, file: &Found) -> Result<bool, TransferError> {
@@ -445,6 +457,7 @@ impl StorageBackend for LocalBackend {
         let source_path = source_path.clone();
         let file = *file;
         let tag = tag.clone();
+        let below = path.clone();
         self.run("copy", path, move |inner, full_path| {
             let source_file = from.resolved(&from.full(&source_path), write::open_inside)?;
             if tag_of(&source_file.metadata()?) != tag {
@@ -454,6 +467,7 @@ impl StorageBackend for LocalBackend {
             // while the new copy is being read.
             let target_file = write::create(&inner.root, full_path, file.size)?;
             write::copy_contents(&source_file, &target_file)?;
+            let file = inner.groups.give_file(&below, &target_file, &file)?;
             Ok(Some(Written { tag: write::finish(&target_file, &file, inner.visible.is_some())?, checked: false }))
         })
         .await
@@ -483,7 +497,7 @@ impl StorageBackend for LocalBackend {
         let tag = tag.clone();
         let new_path = to.clone();
         let file = *file;
-        self.run("rename", to, move |inner, _| directory::rename(&inner.root, &from, &tag, &new_path, &file)).await
+        self.run("rename", to, move |inner, _| directory::rename(inner, &from, &tag, &new_path, &file)).await
     }
 
     async fn set_mode_and_time(&self, path: &RelativePath, tag: &Tag, file: &File) -> Result<Tag, TransferError> {
@@ -491,7 +505,7 @@ impl StorageBackend for LocalBackend {
         let tag = tag.clone();
         let file = *file;
         let updated =
-            self.run("set mode", path, move |inner, _| directory::set_mode_and_time(&inner.root, &below, &tag, &file));
+            self.run("set mode", path, move |inner, _| directory::set_mode_and_time(inner, &below, &tag, &file));
         updated
             .await?
             .ok_or_else(|| TransferError::Changed { backend: self.inner.name.clone(), path: path.to_string() })
@@ -509,10 +523,11 @@ impl StorageBackend for LocalBackend {
         data: Bytes,
     ) -> Result<Written, TransferError> {
         let file = *file;
+        let below = path.clone();
         self.run("write", path, move |inner, full| {
             let out = write::create(&inner.root, full, write::initial_size(file.size, &data))?;
             write::write_and_compare(&out, 0, &data)?;
-            write::finish(&out, &file, inner.visible.is_some())
+            write::finish(&out, &inner.groups.give_file(&below, &out, &file)?, inner.visible.is_some())
         })
         .await
         .map(Written::checked)
@@ -558,9 +573,10 @@ impl StorageBackend for LocalBackend {
         receipts: &[String],
     ) -> Result<Written, TransferError> {
         let file = *file;
+        let below = path.clone();
         self.run("write", path, move |inner, full| {
             let out = write::open_for_writing(&inner.root, full)?;
-            write::finish(&out, &file, inner.visible.is_some())
+            write::finish(&out, &inner.groups.give_file(&below, &out, &file)?, inner.visible.is_some())
         })
         .await
         .map(|tag| Written { tag, checked: receipts.iter().all(|receipt| receipt == write::COMPARED) })

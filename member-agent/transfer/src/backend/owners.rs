@@ -4,6 +4,7 @@ use fluvial_base::manifest::RelativePath;
 use fluvial_macros::dyn_async;
 use serde::{Deserialize, Serialize};
 
+use super::local::LocalBackend;
 use super::types::Tag;
 use crate::TransferError;
 
@@ -37,6 +38,11 @@ pub struct OwnerChange {
 pub trait Owners: Send + Sync {
     /// The ownership of each path; `None` for an entry that is gone or may not be looked up.
     async fn owners(&self, paths: &[RelativePath]) -> Result<Vec<Option<Ownership>>, TransferError>;
+
+    /// The tree, if it is a folder of this machine, whose numbers of users and groups are therefore valid here.
+    fn as_local(&self) -> Option<&LocalBackend> {
+        None
+    }
 
     /// The calls that change owners, if the tree can be written.
     fn as_writable(&self) -> Option<&dyn SetOwners> {

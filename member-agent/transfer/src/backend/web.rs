@@ -1,14 +1,15 @@
 //! A read-only web server backend: a single file or, if the URL ends in `/`, the tree linked from its index pages.
 //!
-//! In an HTML directory index, links directly below the page's URL are entries, and those ending in `/` are
-//! directories; other links (parents, sorting, other hosts) are ignored. Size, mtime and version come from response
-//! headers. A file with neither a strong ETag nor a modification time is rejected, since its versions could not be
-//! distinguished. Every response must match the requested version and range, whether or not the server honors
-//! `If-Match`.
+//! [`index`] finds the entries of a directory. Size, mtime and version come from response headers. A file with neither
+//! a strong ETag nor a modification time is rejected, since its versions could not be distinguished. Every response
+//! must match the requested version and range, whether or not the server honors `If-Match`.
 //!
 //! OpenDAL is not used because it cannot list over HTTP, and accepts a whole file in response to a range request.
 
+mod index;
+
 use bytes::{Bytes, BytesMut};
+use fluvial_base::file_report::ReportedFile;
 use fluvial_base::manifest::{Entry, File, RelativePath};
 use fluvial_macros::dyn_async;
 use futures::{StreamExt, stream};
@@ -18,8 +19,10 @@ use reqwest::{Method, Response, StatusCode};
 use tokio::sync::{OnceCell, mpsc};
 use url::Url;
 
+use self::index::Child;
 use super::readonly::Source;
 use super::selector::Selector;
+use super::skipped::SkipLog;
 use super::transport::http::{REQUEST_LIMIT, client_of, innermost, retried, timed_out};
 use super::types::{Detail, Found, Tag, if_present};
 use crate::TransferError;
@@ -46,6 +49,7 @@ pub(crate) struct Web {
     authorization: Option<header::HeaderValue>,
     name: String,
     selector: Selector,
+    skipped: SkipLog,
 }
 
 /// File metadata from response headers.
@@ -115,6 +119,7 @@ impl Web {
             authorization,
             name: location.redacted(),
             selector: Selector::of(location)?,
+            skipped: SkipLog::default(),
         })
     }
 
@@ -149,7 +154,7 @@ impl Web {
         if matches!(result, Err(TransferError::NotFound { .. }))
             && let Some(parent) = path.parent()
         {
-            let (directories, files) = if_present(self.index(&parent).await)?.unwrap_or_default();
+            let (directories, files) = if_present(self.index(&parent, &SkipLog::default()).await)?.unwrap_or_default();
             if !directories.contains(path) && !files.contains(path) {
                 return Ok(None);
             }
@@ -274,8 +279,8 @@ impl Web {
         Ok(body.freeze())
     }
 
-    /// Returns the directories and files linked from an index page.
-    async fn index(&self, directory: &RelativePath) -> Result<(Vec<RelativePath>, Vec<RelativePath>), TransferError> {
+    /// Returns the directories and files linked from an index page. Links that cannot be followed go to `skipped`.
+    async fn index(&self, directory: &RelativePath, skipped: &SkipLog) -> Result<(Vec<RelativePath>, Vec<RelativePath>), TransferError> {
         let mut url = self.url.clone();
         url.path_segments_mut()
             .map_err(|()| self.bad_entry(directory.as_str(), "it has no URL"))?
@@ -284,61 +289,32 @@ impl Web {
             .push("");
         let op = "list";
         let path = directory.as_str();
-        let page = retried(|| async {
+        let (final_url, page) = retried(|| async {
             let answer = self.send(op, path, Method::GET, &url, &HeaderMap::new()).await?;
             let content_type = answer.headers().get(header::CONTENT_TYPE).and_then(|kind| kind.to_str().ok());
             if !content_type.is_some_and(|kind| kind.starts_with("text/html")) {
                 return Err(self.malformed(op, path, "no index page, which a location that ends in `/` needs"));
             }
-            self.body(op, path, answer, MAX_INDEX).await
+            let final_url = answer.url().clone();
+            self.body(op, path, answer, MAX_INDEX).await.map(|page| (final_url, page))
         })
         .await?;
         let mut directories = Vec::new();
         let mut files = Vec::new();
-        for IndexEntry { name, is_directory } in entries(&url, &String::from_utf8_lossy(&page)) {
+        for Child { name, is_directory, obstacle } in index::children(&url, &final_url, &page) {
             let full_path = if directory.is_root() { name } else { format!("{directory}/{name}") };
             let path =
                 RelativePath::parse(&full_path).map_err(|error| self.bad_entry(&full_path, error.to_string()))?;
-            if is_directory {
-                directories.push(path);
-            } else {
-                files.push(path);
+            match obstacle {
+                Some(_) if self.selector.skips(&full_path, is_directory) => {}
+                Some(_) if !is_directory && !self.selector.selects_key(&full_path) => {}
+                Some(why) => skipped.record(path, why),
+                None if is_directory => directories.push(path),
+                None => files.push(path),
             }
         }
         Ok((directories, files))
     }
-}
-
-/// A file or directory that an index page links to.
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
-struct IndexEntry {
-    name: String,
-    is_directory: bool,
-}
-
-/// The links of an index page that lead directly below the page's own URL.
-fn entries(page: &Url, html: &str) -> std::collections::BTreeSet<IndexEntry> {
-    let mut children = std::collections::BTreeSet::new();
-    let lowercase_html = html.to_ascii_lowercase();
-    let mut position = 0;
-    // Find each quoted `href` value, in upper or lower case, and resolve it against the page.
-    while let Some(start) = lowercase_html[position..].find("href=").map(|start| position + start + "href=".len()) {
-        position = start;
-        let Some(quote) = html[start..].chars().next().filter(|quote| matches!(quote, '"' | '\'')) else { continue };
-        let Some(end) = html[start + 1..].find(quote).map(|end| start + 1 + end) else { break };
-        position = end;
-        let link = html[start + 1..end].replace("&amp;", "&").replace("&#39;", "'").replace("&quot;", "\"");
-        let Ok(target) = page.join(&link) else { continue };
-
-        // Keep only a link to a direct child of the page, on the same server.
-        let relative_path = target.path().strip_prefix(page.path()).unwrap_or_default();
-        let name = decoded(relative_path.trim_end_matches('/'));
-        let is_plain_link = target.origin() == page.origin() && target.query().is_none() && target.fragment().is_none();
-        if is_plain_link && !name.is_empty() && !relative_path.trim_end_matches('/').contains('/') {
-            children.insert(IndexEntry { name, is_directory: relative_path.ends_with('/') });
-        }
-    }
-    children
 }
 
 /// Percent-decodes a URL segment.
@@ -366,7 +342,7 @@ impl Source for Web {
     async fn probe(&self) -> Result<(), TransferError> {
         match self.single_file().await? {
             Some(file) => self.stat_entry(file).await.map(drop),
-            None => self.index(&RelativePath::root()).await.map(drop),
+            None => self.index(&RelativePath::root(), &SkipLog::default()).await.map(drop),
         }
     }
 
@@ -381,7 +357,7 @@ impl Source for Web {
             }
             let mut queued_directories = vec![RelativePath::root()];
             while let Some(directory) = queued_directories.pop() {
-                let index = self.index(&directory).await;
+                let index = self.index(&directory, &self.skipped).await;
                 let (mut directories, mut files) = self.unless_vanished(&directory, index).await?.unwrap_or_default();
                 directories.retain(|path| !self.selector.skips(path.as_str(), true));
                 files.retain(|path| !self.selector.skips(path.as_str(), false));
@@ -408,6 +384,10 @@ impl Source for Web {
             Ok(())
         };
         self.selector.select(output, list).await
+    }
+
+    fn take_skipped(&self) -> Vec<ReportedFile> {
+        self.skipped.take()
     }
 
     async fn stat(&self, path: &RelativePath) -> Result<Found, TransferError> {
@@ -477,16 +457,6 @@ impl Source for Web {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn index_parser_returns_only_direct_children() {
-        let page = Url::parse("https://host/data/set/").unwrap();
-        let html = r##"<a href="../">Parent</a> <A HREF="?C=M;O=A">Modified</A> <a href='a%20b.txt'>a b</a>
-            <a href="/data/set/sub/">sub</a> <a href="https://other/data/set/x">x</a> <a href="sub/deep">no</a>
-            <a href="a%20b.txt">again</a> <a href="#top">top</a> <a href="mailto:me@host">me</a> <a href="&#39;q&#39;">q</a>"##;
-        let found: Vec<_> = entries(&page, html).into_iter().map(|entry| (entry.name, entry.is_directory)).collect();
-        assert_eq!(found, [("'q'".to_owned(), false), ("a b.txt".to_owned(), false), ("sub".to_owned(), true)]);
-    }
 
     #[test]
     fn content_range_header_is_parsed() {

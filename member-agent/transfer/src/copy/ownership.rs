@@ -15,11 +15,12 @@ pub(super) struct Ownership {
 }
 
 impl Ownership {
-    /// Checks that the target does not belong to other work, without claiming it yet. Also looks for an earlier copy
-    /// there whose files this pass can take over.
+    /// Checks that the target is on its disk and does not belong to other work, without claiming it yet. Also looks for
+    /// an earlier copy there whose files this pass can take over.
     pub(super) async fn check(Run { job, ctx, .. }: &Run) -> Result<Self, TransferError> {
         let gate = ctx.gate.clone().unwrap_or_else(|| Gate::new(job.target.clone()));
         gate.open(Intent::Nothing).await?;
+        gate.check_disk().await?;
         let succession = Box::pin(Succession::find(job, &gate, &ctx.journal)).await?.map(Box::new);
         Ok(Self { gate, succession, permit: None })
     }
@@ -48,6 +49,7 @@ impl Ownership {
             Some(permit) => permit,
             None => {
                 let permit = self.gate.open(intent).await?;
+                self.gate.remember_disk().await?;
                 if let Some(succession) = &mut self.succession {
                     Box::pin(succession.confirm(intent == Intent::Change)).await?;
                 }

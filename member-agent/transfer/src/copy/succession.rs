@@ -14,7 +14,7 @@ use super::job::CopyJob;
 use crate::backend::Tag;
 use crate::backend::local::blocking;
 use crate::gate::claims::{Records, journal_key};
-use crate::gate::{Gate, disks};
+use crate::gate::Gate;
 use crate::inspect::inventory::check_manifests;
 use crate::records::description;
 use crate::records::journal::earlier_syncs::Mirror;
@@ -38,18 +38,13 @@ pub(super) struct Succession {
 }
 
 impl Succession {
-    /// Checks that the target is on the expected disk and that its claim (its record of ownership) allows this sync.
-    /// Then finds the earlier copies whose files the sync inherits.
+    /// Checks that the target's claim (its record of ownership) allows this sync. Then finds the earlier copies whose
+    /// files the sync inherits.
     ///
     /// Returns `None` unless the job is a sync between locations, which are folders or URIs.
     pub(super) async fn find(job: &CopyJob, gate: &Gate, journal: &Journal) -> Result<Option<Self>, TransferError> {
         let Some(records) = gate.of_location() else { return Ok(None) };
         let token = &records.token;
-        if !token.take_over {
-            let journal = journal.clone();
-            let target = job.target.clone();
-            blocking(move || disks::check(&journal, &target)).await?;
-        }
         let claim_at_target = records.check(&job.target).await?;
         let is_new_job = !journal.has_started(&job.id)?;
         let mut earlier_jobs = journal.mirrors_at(&journal_key(&job.target))?;
@@ -236,8 +231,8 @@ impl Succession {
         .await
     }
 
-    /// Makes this job the only owner of the inherited files by forgetting the earlier jobs, and remembers the target's
-    /// disk. Call it before the pass writes.
+    /// Makes this job the only owner of the inherited files by forgetting the earlier jobs. Call it before the pass
+    /// writes.
     ///
     /// If the pass `changes_files`, the published list of files is marked as out of date.
     pub(super) async fn confirm(&mut self, changes_files: bool) -> Result<(), TransferError> {
@@ -247,8 +242,6 @@ impl Succession {
         for earlier in &self.earlier_jobs {
             self.forget(&earlier.job).await?;
         }
-        let target = self.target.clone();
-        self.in_journal(&self.own.job, move |journal, _| disks::remember(journal, &target)).await?;
         self.own.is_published &= !changes_files && self.earlier_jobs.is_empty();
         if self.own.is_published { Ok(()) } else { self.journal.record_mirror(&journal_key(&self.target), &self.own) }
     }

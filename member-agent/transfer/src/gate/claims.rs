@@ -248,10 +248,11 @@ impl Records {
     /// Checks that this work may change the copy, and writes its claim of ownership unless it only plans or reads.
     /// Starts again if somebody changes the stored claim meanwhile.
     ///
-    /// Fails if the copy belongs to other work, or its folder seems to be unmounted. For `Intent::Create`, the claim is
-    /// written without any check.
+    /// Fails if the copy belongs to other work, or its folder seems to be unmounted. For `Intent::Create`, no other
+    /// claim is looked for.
     pub(super) async fn acquire(&self, target: &Location, intent: Intent) -> Result<(), TransferError> {
         if intent == Intent::Create {
+            self.check_mounted().await?;
             let changes_files = true;
             return self.write(target, &Seen { stored: Stored::Unavailable, claims: Vec::new() }, changes_files).await;
         }
@@ -262,8 +263,8 @@ impl Records {
             if let Some((conflict, conflicting_claim)) = self.first_conflict(&seen_claims.claims) {
                 return Err(self.refusal(target, conflict, conflicting_claim));
             }
-            if intent != Intent::Remove && self.is_unmounted(target, &seen_claims).await? {
-                return Err(self.storage.bad(UNMOUNTED));
+            if intent != Intent::Remove && matches!(seen_claims.stored, Stored::Absent) {
+                self.check_mounted().await?;
             }
             if intent == Intent::Plan || !self.token.writes() {
                 return Ok(());
@@ -275,17 +276,23 @@ impl Records {
         }
     }
 
-    /// Whether a folder that had this copy's claim now has no files at all. Its volume is probably not mounted, and
-    /// writing would fill the disk below the mount point.
-    async fn is_unmounted(&self, target: &Location, seen: &Seen) -> Result<bool, TransferError> {
-        // After its first pass, a sync between locations has recorded the folder's file system, and `disks::check`
-        // detects a missing mount. So it does not need the guess below.
-        if self.token.location.is_some() && !self.journal.mirrors_at(&journal_key(target))?.is_empty() {
-            return Ok(false);
+    /// Fails if the Storage is a folder that had the claim of any copy, and now has no files at all. Its volume is
+    /// probably not mounted, and writing would fill the disk below the mount point.
+    async fn check_mounted(&self) -> Result<(), TransferError> {
+        let is_guarded = self.storage.uri.starts_with("file://") && !self.token.take_over;
+        let Some(directory) = self.directory().filter(|_| is_guarded) else { return Ok(()) };
+        let earlier_places = self.journal.places_claimed_in(&directory)?;
+        if earlier_places.is_empty() || has_files(&self.storage).await? {
+            return Ok(());
         }
-        let had_claim = seen.claims.iter().any(|claim| self.token.is_own(claim));
-        let is_gone = had_claim && matches!(seen.stored, Stored::Absent) && self.storage.uri.starts_with("file://");
-        Ok(is_gone && !self.token.take_over && !has_files(&self.storage).await?)
+        // The journal is read again, because a copy may have been removed during the listing.
+        for place in self.journal.places_claimed_in(&directory)?.iter().filter(|place| earlier_places.contains(place)) {
+            // People delete the targets of syncs between locations by hand. For those, only `disks::check` decides.
+            if self.token.location.is_none() || self.journal.mirrors_at(place)?.is_empty() {
+                return Err(self.storage.bad(UNMOUNTED));
+            }
+        }
+        Ok(())
     }
 
     /// Compares the stored claim with the hub's token. If nothing conflicts, the copy exists and the work may write, it
@@ -506,6 +513,8 @@ impl Records {
         {
             return Err(error);
         }
+        // The journal forgets the claim first. Otherwise a Storage that this leaves empty would seem unmounted.
+        self.journal.forget_claim(&journal_key(target))?;
         let backend = self.backend()?;
         let file = Self::file_of(&self.token.claim.path);
         let paths = std::iter::successors(file, RelativePath::parent).take_while(|path| !path.is_root());
@@ -518,6 +527,6 @@ impl Records {
                 Ok(()) => {}
             }
         }
-        self.journal.forget_claim(&journal_key(target))
+        Ok(())
     }
 }

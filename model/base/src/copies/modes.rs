@@ -26,6 +26,13 @@ pub fn narrowed_top(existing: u32, source: u32) -> Option<u32> {
     (narrowed == existing || existing & WRITABLE_BY_OTHERS == 0).then_some(narrowed)
 }
 
+/// Returns the mode for a copy that cannot have its source's group. Group and others get only the rights that both have
+/// in `mode`, so it does not matter who is in the group.
+pub const fn for_any_group(mode: u32) -> u32 {
+    let common = (mode >> 3) & mode & 0o7;
+    (mode & SPECIAL_AND_OWNER) | (common << 3) | common
+}
+
 /// Parses a umask in octal.
 pub fn parse_umask(text: &str) -> Option<u32> {
     u32::from_str_radix(text.trim(), 8).ok().filter(|umask| *umask <= 0o777)
@@ -52,6 +59,11 @@ mod tests {
         ] {
             assert_eq!(narrowed_top(existing, source), expected, "{existing:o} from {source:o}");
         }
+    }
+
+    #[test]
+    fn another_group_gives_nobody_more_rights() {
+        assert_eq!([0o640, 0o664, 0o604, 0o2751, 0o755].map(for_any_group), [0o600, 0o644, 0o600, 0o2711, 0o755]);
     }
 
     #[test]

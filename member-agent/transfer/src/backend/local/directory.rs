@@ -18,7 +18,8 @@ use nix::fcntl::{AtFlags, OFlag, RenameFlags, open, openat, renameat, renameat2}
 use nix::sys::stat::{Mode, mkdirat};
 use nix::unistd::{UnlinkatFlags, geteuid, linkat, symlinkat, unlinkat};
 
-use super::files::{mtime_of, tag_of, temporary_name};
+use super::files::{Inner, mtime_of, tag_of, temporary_name};
+use super::groups::Groups;
 use super::write;
 use crate::backend::types::{Tag, Written, written_mode};
 
@@ -110,7 +111,9 @@ impl Directory {
         if_inside(self.entry(name, OFlag::O_PATH).and_then(|entry| entry.metadata()))
     }
 
-    pub(super) fn set_mode(&self, mode: u32) -> io::Result<()> {
+    /// Sets the mode of this directory, which is at `path`, and the group that the mode is meant for.
+    pub(super) fn set_mode(&self, groups: &Groups, path: &RelativePath, mode: u32) -> io::Result<()> {
+        let mode = groups.give(path, &self.0, mode)?;
         let _modes = MODES.locked();
         // Skip the call if the mode is right already, because it fails for anyone but the owner even if it changes
         // nothing.
@@ -209,8 +212,9 @@ fn open_version<'a>(
     Ok((metadata.is_file() && tag_of(&metadata) == *tag).then_some((directory, name, open_file)))
 }
 
+/// Whether a file needs no change to match `file`. Setuid and setgid are never set, but may stay.
 fn has_mode_and_time(found: &Metadata, file: &File) -> bool {
-    found.mode() & 0o7777 == written_mode(file.mode) && mtime_of(found) == file.mtime_ns
+    [file.mode, written_mode(file.mode)].contains(&(found.mode() & 0o7777)) && mtime_of(found) == file.mtime_ns
 }
 
 /// Whether this process may change a file's mode and time, and the file has no other hard link, which could be outside
@@ -221,26 +225,28 @@ fn is_changeable(found: &Metadata) -> bool {
 
 /// Gives the version `tag` of `path` the mode and time of `file`. Returns `None` if that version is not there. Fails
 /// with `PermissionDenied` if the file must not be changed in place, so that the caller replaces it instead.
-pub(super) fn set_mode_and_time(root: &Path, path: &RelativePath, tag: &Tag, file: &File) -> io::Result<Option<Tag>> {
+pub(super) fn set_mode_and_time(inner: &Inner, path: &RelativePath, tag: &Tag, file: &File) -> io::Result<Option<Tag>> {
+    let Inner { root, groups, .. } = inner;
     let Some((_, _, opened)) = open_version(root, path, tag)? else { return Ok(None) };
     let found = opened.metadata()?;
-    if has_mode_and_time(&found, file) {
+    if has_mode_and_time(&found, file) && groups.lacking(path, &found, file.mode)?.is_none() {
         return Ok(Some(tag.clone()));
     }
     if !is_changeable(&found) {
         return Err(ErrorKind::PermissionDenied.into());
     }
-    write::finish(&opened, file, true).map(Some)
+    write::finish(&opened, &groups.give_file(path, &opened, file)?, true).map(Some)
 }
 
 /// Renames the version `tag` of `from`, and gives it the mode and time of `file`. `None` if that is not possible.
 pub(super) fn rename(
-    root: &Path,
+    inner: &Inner,
     from: &RelativePath,
     tag: &Tag,
     to: &RelativePath,
     file: &File,
 ) -> io::Result<Option<Written>> {
+    let Inner { root, groups, .. } = inner;
     let version = match open_version(root, from, tag) {
         Err(error) if error.kind() == ErrorKind::PermissionDenied => None,
         version => version?,
@@ -267,7 +273,11 @@ pub(super) fn rename(
     // Another program may have replaced the file between the check of its version and the rename.
     let is_same =
         target_directory.metadata(new_name)?.is_some_and(|moved_metadata| is_same_file(&moved_metadata, &metadata));
-    is_same.then(|| write::finish(&open_file, file, true).map(|tag| Written { tag, checked: true })).transpose()
+    if !is_same {
+        return Ok(None);
+    }
+    let tag = write::finish(&open_file, &groups.give_file(to, &open_file, file)?, true)?;
+    Ok(Some(Written { tag, checked: true }))
 }
 
 /// Makes `to`, below `root`, a hard link to the version `tag` of `from`, below `from_root`. Returns whether it did.

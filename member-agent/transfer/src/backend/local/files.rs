@@ -10,6 +10,7 @@ use fluvial_base::manifest::RelativePath;
 use nix::errno::Errno;
 use nix::unistd::{Whence, lseek64};
 
+use super::groups::Groups;
 use crate::TransferError;
 use crate::access::protected::{self, Protected};
 use crate::backend::calls::Calls;
@@ -35,6 +36,7 @@ pub(super) struct Inner {
     pub(super) skips_unsupported: bool,
     /// What listings have left out.
     pub(super) skipped: SkipLog,
+    pub(super) groups: Groups,
     pub(super) view: View,
 }
 

@@ -23,7 +23,7 @@ use nix::fcntl::OFlag;
 use tokio::sync::mpsc;
 
 use super::directory::{Directory, OpenDirectory, if_inside};
-use super::files::{is_temporary, tag_of, temporary_name};
+use super::files::{Inner, is_temporary, tag_of, temporary_name};
 use super::threads::{has_own_thread, with_directory_of_series};
 use super::writers::Writers;
 use super::{LocalBackend, write};
@@ -120,16 +120,16 @@ fn with_temporary_in<T>(directory: &Directory, fill: impl FnOnce(&str) -> io::Re
 /// Writes a file under a temporary name, compares it with `data`, and renames it to `path`.
 fn write_whole(
     open: &mut OpenDirectory,
-    root: &Path,
+    inner: &Inner,
     path: &RelativePath,
     file: &File,
     data: &[u8],
 ) -> io::Result<Tag> {
-    let (directory, name) = open.holding(root, path)?;
+    let (directory, name) = open.holding(&inner.root, path)?;
     with_temporary_in(directory, |temporary| {
         let out = directory.create(temporary, write::initial_size(file.size, data))?;
         write::write_and_compare(&out, 0, data)?;
-        publish(directory, temporary, name, &out, file)
+        publish(directory, temporary, name, &out, &inner.groups.give_file(path, &out, file)?)
     })
 }
 
@@ -276,7 +276,8 @@ impl Reader for InPlace {
 #[dyn_async]
 impl StorageBackend for InPlace {
     async fn set_directory_mode(&self, path: &RelativePath, mode: u32) -> Result<(), TransferError> {
-        self.run("set mode", path, move |root, path| Directory::open(root, path, false)?.set_mode(mode)).await
+        let groups = self.tree.inner.groups.clone();
+        self.run("set mode", path, move |root, path| Directory::open(root, path, false)?.set_mode(&groups, path, mode)).await
     }
 
     fn part_limits(&self) -> PartLimits {
@@ -296,25 +297,25 @@ impl StorageBackend for InPlace {
     ) -> Result<Written, TransferError> {
         self.tree.inner.check_replaceable(path)?;
         let file = *file;
+        let tree = self.tree.inner.clone();
         // A caller with its own blocking thread writes there. Other callers hand the file to the writer threads.
         if has_own_thread() {
-            let write = move |root: &Path, path: &RelativePath| {
-                with_directory_of_series(|open_directory| write_whole(open_directory, root, path, &file, &data))
+            let write = move |_: &Path, path: &RelativePath| {
+                with_directory_of_series(|open_directory| write_whole(open_directory, &tree, path, &file, &data))
             };
             return self.run("write", path, write).await.map(Written::checked);
         }
         let inner = &self.tree.inner;
         inner.check_open(path)?;
-        let root = inner.root.clone();
         let relative_path = path.clone();
         let pending_call = inner.calls.begin();
         let written = self.writers.run(move |open_directory| {
             let _pending_call = pending_call;
             // The cached directory may have been removed since the last file. If so, open it again and retry once.
-            write_whole(open_directory, &root, &relative_path, &file, &data).or_else(|error| {
+            write_whole(open_directory, &tree, &relative_path, &file, &data).or_else(|error| {
                 *open_directory = OpenDirectory::default();
                 if error.kind() == ErrorKind::NotFound {
-                    write_whole(open_directory, &root, &relative_path, &file, &data)
+                    write_whole(open_directory, &tree, &relative_path, &file, &data)
                 } else {
                     Err(error)
                 }
@@ -340,6 +341,7 @@ impl StorageBackend for InPlace {
         let Some((source, _)) = from.open_local(source_path).await? else { return Ok(None) };
         let file = *file;
         let tag = tag.clone();
+        let groups = self.tree.inner.groups.clone();
         self.run("copy", path, move |root, path| {
             let is_source_unchanged =
                 || source.metadata().map(|metadata| tag_of(&metadata) == tag && metadata.len() == file.size);
@@ -352,6 +354,7 @@ impl StorageBackend for InPlace {
                 if !is_source_unchanged()? {
                     return directory.remove(temporary).map(|()| None);
                 }
+                let file = groups.give_file(path, &target_file, &file)?;
                 Ok(Some(Written { tag: publish(directory, temporary, name, &target_file, &file)?, checked: false }))
             })
         })
@@ -432,9 +435,11 @@ impl StorageBackend for InPlace {
         self.temporaries.ended(upload);
         let upload = upload.to_owned();
         let file = *file;
+        let groups = self.tree.inner.groups.clone();
         self.run("write", path, move |root, path| {
             let (directory, name) = Directory::holding(root, path, false)?;
-            publish(&directory, &upload, name, &open_upload(&directory, &upload)?, &file)
+            let out = open_upload(&directory, &upload)?;
+            publish(&directory, &upload, name, &out, &groups.give_file(path, &out, &file)?)
         })
         .await
         .map(|tag| Written { tag, checked: receipts.iter().all(|receipt| receipt == write::COMPARED) })

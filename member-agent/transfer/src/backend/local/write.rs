@@ -89,11 +89,6 @@ pub(super) fn make_directories(root: &Path, full_path: &Path) -> io::Result<()> 
     Ok(())
 }
 
-/// Sets the mode of a directory without following links.
-pub(super) fn set_directory_mode(root: &Path, full: &Path, mode: u32) -> io::Result<()> {
-    open_inside(root, full)?.set_permissions(Permissions::from_mode(mode))
-}
-
 /// Lets the owner write to every directory below `directory`, because only root can empty a read-only directory.
 pub(super) fn make_removable(directory: &Path) -> io::Result<()> {
     for entry in fs::read_dir(directory)? {

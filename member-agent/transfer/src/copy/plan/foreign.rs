@@ -115,6 +115,11 @@ async fn compare(pass: &Arc<Pass>, path: &RelativePath) -> Result<bool, Transfer
             };
             digest.is_some() && digest == pass.digest_at(&pass.target, path, &target_row.tag, file.size).await?
         }
+        // A bucket lists a link as a file.
+        (Entry::File(_), Entry::Symlink { .. }) => {
+            let (source, source_path) = pass.source(&row);
+            source.describe(&source_path).await?.entry == target_row.entry
+        }
         (source_entry, target_entry) => source_entry == target_entry,
     };
     if !is_equal {

@@ -233,8 +233,12 @@ fn prepare(writer: &Writer, mut rows: Vec<Listed>) -> Result<(Vec<Listed>, Vec<L
         }
     }
     let files = pass.steps.write_ahead(files)?;
-    let folders: Vec<_> = parents.new.into_values().collect();
+    let mut folders: Vec<_> = parents.new.into_values().collect();
     record_intents(writer, folders.iter().chain(&files).map(|row| row.path.clone()).collect())?;
+    // A bucket's directories arise with their files, so they need only the intent that makes them Fluvial's.
+    if !pass.target.capabilities().has_directories() {
+        folders.clear();
+    }
     Ok((folders, files))
 }
 
@@ -266,8 +270,7 @@ impl Parents<'_> {
         let is_usable = source_row.iter().chain(&target_row).all(|row| row.entry.is_directory())
             && !pass.listing.reported(&path)?.is_some_and(|reason| reason.is_failure())
             && self.admit(path.parent(), mount)?;
-        let is_missing = target_row.is_none() && pass.target.capabilities().has_directories();
-        if is_usable && is_missing && pass.steps.writes.get(&path)?.is_none() {
+        if is_usable && target_row.is_none() && pass.steps.writes.get(&path)?.is_none() {
             let implied_row = Listed { path: path.clone(), entry: Entry::DIRECTORY, tag: Tag(String::new()), mount };
             self.new.insert(path.clone(), source_row.unwrap_or(implied_row));
         }

@@ -56,7 +56,8 @@ pub(crate) async fn create_top(pass: &Pass, top_modes: &TopModes) -> Result<(), 
         }
     }
     target.make_directory(&top, false).await?;
-    target.set_directory_mode(&top, mode | OWNER).await
+    target.set_directory_mode(&top, mode | OWNER).await?;
+    pass.report_lost_group(&top)
 }
 
 /// Creates the directories in `rows` at the target, with full access for their owner, and records them in the journal.
@@ -113,6 +114,7 @@ async fn create_one(pass: &Pass, row: Listed, is_stated: bool) -> Result<Option<
         if let Err(error) = write.await {
             return pass.report_refusal(&path, error).await.map(|()| None);
         }
+        pass.report_lost_group(&path)?;
         if needs_marker || mode != DIRECTORY_MODE {
             verbatim::note_plain_marker(pass, &row)?;
         }

@@ -259,7 +259,7 @@ impl Writer {
             let (Entry::File(file), attributes) = self.pass.flow.observe(Step::Source, metadata_lookup).await? else {
                 return Err(FileError::Changed);
             };
-            self.large(row, &file, &attributes, None).await?;
+            self.large(row, &file, candidates.attributes_or(&attributes), None).await?;
             return Ok(Outcome::Written);
         }
 
@@ -296,7 +296,7 @@ impl Writer {
         let Entry::File(file) = self.describe(row).await? else { return Err(FileError::Changed) };
         let attributes = self.attributes(row).await?;
         if file.size > self.pass.part_size(file.size) {
-            self.large(row, &file, &attributes, Some(delta)).await?;
+            self.large(row, &file, candidates.attributes_or(&attributes), Some(delta)).await?;
         } else {
             let read = self.read_changed(row, delta, 0, file.size).await?;
             let outcome = self.write_whole(row, Entry::File(file), &attributes, read, candidates).await?;
@@ -413,6 +413,9 @@ impl Writer {
     ) -> Result<Outcome, FileError> {
         let Entry::File(file) = entry else {
             self.pass.meter.less(row.size());
+            if self.keep_link(row, &entry, candidates).await? {
+                return Ok(Outcome::Reused);
+            }
             return self.write_symlink(row, entry).await;
         };
         let _held = self.pass.buffered.hold();
@@ -430,6 +433,7 @@ impl Writer {
         // disk meanwhile.
         self.pass.set_aside(&row.path, file.digest, Method::Link).await?;
         self.pass.meter.copied(file.size);
+        let attributes = candidates.attributes_or(attributes);
         let target_attributes = self.pass.source(row).0.attributes_to_write(&row.path, attributes);
         let target_file = self.pass.to_write(row, &file, attributes, candidates.target_row.as_ref()).await?;
         let put = || self.pass.target.put(&row.path, &target_file, &target_attributes, data.clone());

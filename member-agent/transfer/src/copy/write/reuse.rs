@@ -24,8 +24,8 @@
 //! transferred normally. Outages and throttling remain errors, since a transfer would meet them too. The exception is
 //! [`Writer::try_server_side_copy`], which copies from the source itself: there, a wrong result is an error.
 
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, OnceLock};
 
 use fluvial_base::causes::chain;
 use fluvial_base::file_report::FileReason;
@@ -36,7 +36,7 @@ use tokio::sync::OnceCell;
 
 use super::writer::Writer;
 use crate::TransferError;
-use crate::backend::{Attributes, Detail, Tag, Written, if_present, raw_keys, written_mode};
+use crate::backend::{Attributes, Detail, HasMode, Tag, Written, if_present, raw_keys, written_mode};
 use crate::copy::job::Mode;
 use crate::copy::state::pass::{FileError, hash};
 use crate::flow::Step;
@@ -56,12 +56,19 @@ pub(crate) struct Candidates {
     pub(crate) old_name: Option<DoneFile>,
     /// The journal's record of this path in the previous complete copy of the dataset.
     pub(crate) in_previous: Option<DoneFile>,
+    /// The attributes of an equal object. If the store does not copy that object, the transferred file gets them.
+    inherited: OnceLock<Attributes>,
 }
 
 impl Candidates {
     /// Whether no existing file could have the contents, so that they must be transferred.
     pub(crate) const fn is_empty(&self) -> bool {
         self.target_row.is_none() && self.old_name.is_none() && self.in_previous.is_none()
+    }
+
+    /// The attributes for a transferred file: those of its source, unless it inherits an equal object's.
+    pub(crate) fn attributes_or<'a>(&'a self, of_source: &'a Attributes) -> &'a Attributes {
+        self.inherited.get().unwrap_or(of_source)
     }
 
     /// Returns the journal's record of the target's file, if that file still has the recorded tag.
@@ -153,6 +160,7 @@ impl Writer {
             target_digest: OnceCell::new(),
             old_name: old_name.as_ref().map(recorded).transpose()?.flatten(),
             in_previous: self.pass.in_previous(&row.path)?,
+            inherited: OnceLock::new(),
         })
     }
 
@@ -179,6 +187,32 @@ impl Writer {
             return Ok(Attributes::default());
         }
         self.pass.read_source(row, || backend.attributes(&path)).await.map_err(|error| self.pass.source_error(error))
+    }
+
+    /// Whether the source decides the attributes of a row's copy. A folder has none, and a check does not read them.
+    fn states_attributes(&self, row: &Listed) -> bool {
+        self.pass.job.mode != Mode::Check
+            && self.pass.sources.get(row.mount).is_some_and(|mount| mount.backend.keeps_attributes())
+    }
+
+    /// Returns the attributes that the object at `old_path` keeps when it is reused for `row`. `None` if the source
+    /// decides them, or if the object has none but the content type of its extension.
+    async fn own_attributes(&self, row: &Listed, old_path: &RelativePath) -> Result<Option<Attributes>, TransferError> {
+        if !self.pass.target.keeps_attributes() || self.states_attributes(row) {
+            return Ok(None);
+        }
+        let mut own = match self.pass.target.attributes(old_path).await {
+            Ok(own) => Attributes { has_mode: HasMode::default(), ..own },
+            Err(error) if error.is_transient() => return Err(error),
+            // An object that is gone or unreadable cannot be reused either.
+            Err(_) => return Ok(None),
+        };
+        // A type that the old name explains follows the new name.
+        if own.content_type == Attributes::type_of(old_path) {
+            own.content_type = Attributes::type_of(&row.path);
+        }
+        let plain = Attributes { content_type: Attributes::type_of(&row.path), ..Attributes::default() };
+        Ok((own != plain).then_some(own))
     }
 
     /// Reads a single-part file back from the target, and returns whether it has the digest of `file`. The caller must
@@ -209,7 +243,7 @@ impl Writer {
         row: &Listed,
         candidates: &Candidates,
     ) -> Result<bool, FileError> {
-        let Entry::File(listed_file) = &row.entry else { return self.keep_link(row, candidates).await };
+        let Entry::File(listed_file) = &row.entry else { return self.keep_link(row, &row.entry, candidates).await };
         // A check has no digest to compare with here, so it verifies the target's file in another way.
         if self.pass.job.mode == Mode::Check && listed_file.digest.is_none() {
             return match &candidates.target_row {
@@ -318,7 +352,12 @@ impl Writer {
             Lookup::Record => return Ok(record.and_then(|done| done.entry.digest())),
             Lookup::Target => return Ok(target_digest),
             Lookup::Skip => return Ok(None),
-            Lookup::Ask => false,
+            // A large file gets no second chance, and its transfer would cost an equal object its attributes.
+            Lookup::Ask => {
+                target_digest.is_some()
+                    && row.size() > self.pass.part_size(row.size())
+                    && Box::pin(self.own_attributes(row, &row.path)).await?.is_some()
+            }
             Lookup::AskOrRead => true,
         };
         let digest = match backend.remote_digest(&path, &row.tag, row.size()).await {
@@ -367,8 +406,11 @@ impl Writer {
         let is_in_table = equal_file.is_none() && self.pass.tables.around(&reused_file.path).next().is_some();
         // When a given version is copied, the file may be missing from every source. `target_attributes` is then
         // `None`, and `attributes` is used without a guessed content type.
-        let target_attributes =
-            self.pass.sources.get(row.mount).map(|mount| mount.backend.attributes_to_write(&row.path, attributes));
+        let own_attributes = Box::pin(self.own_attributes(row, &reused_file.path)).await?;
+        let target_attributes = own_attributes.clone().or_else(|| {
+            self.pass.sources.get(row.mount).map(|mount| mount.backend.attributes_to_write(&row.path, attributes))
+        });
+        let attributes = own_attributes.map_or(attributes, |own| candidates.inherited.get_or_init(|| own));
         let target_file = self.pass.to_write(row, file, attributes, Some(&reused_file)).await?;
         let rename_or_copy = if is_in_table && self.pass.target.capabilities().has_directories() {
             self.pass.target.copy_server_side(
@@ -439,8 +481,7 @@ impl Writer {
         if candidates.intact().is_some_and(|done| done.entry != entry && done.entry != entry.without_digest()) {
             return Ok(true);
         }
-        let is_source_an_object = self.pass.job.mode != Mode::Check
-            && self.pass.sources.get(row.mount).is_some_and(|mount| mount.backend.keeps_attributes());
+        let is_source_an_object = self.states_attributes(row);
         // A killed pass may have written the same contents with another mode or time, which the journal does not know.
         if self.pass.job.mode != Mode::Check {
             let stored_metadata = if_present(self.pass.target.written_as(&row.path).await)?.flatten();
@@ -496,7 +537,7 @@ impl Writer {
             };
             // A change of mode can be reported only for a folder, because a store's listing has no modes.
             if let (Entry::File(old_file), Detail::Full) = (&target_row.entry, self.pass.target.verify_detail())
-                && old_file.mode != written_mode(target_file.mode)
+                && ![target_file.mode, written_mode(target_file.mode)].contains(&old_file.mode)
             {
                 let message =
                     format!("only its mode, from {:o} to {:o}", old_file.mode, written_mode(target_file.mode));
@@ -510,13 +551,13 @@ impl Writer {
         Ok(true)
     }
 
-    /// Records the target's symlink as done if it equals the source's. Returns whether it does.
-    async fn keep_link(&self, row: &Listed, candidates: &Candidates) -> Result<bool, FileError> {
+    /// Records the target's symlink as done if it equals the source's `link`. Returns whether it does.
+    pub(crate) async fn keep_link(&self, row: &Listed, link: &Entry, candidates: &Candidates) -> Result<bool, FileError> {
         if candidates.target_row.is_none() || self.pass.job.mode == Mode::Create {
             return Ok(false);
         }
         match self.pass.target.stat(&row.path).await {
-            Ok(found) if found.entry == row.entry => self.done_by(compared(), row, found.entry, found.tag).await?,
+            Ok(found) if found.entry == *link => self.done_by(compared(), row, found.entry, found.tag).await?,
             Err(error) if error.is_transient() => return Err(error.into()),
             _ => return Ok(false),
         }

@@ -125,18 +125,23 @@ impl Writer {
     }
 
     /// Builds the journal's record of a finished file, with its `work` and any attributes that it has lost. Also
-    /// reports lost setuid and setgid bits, and names the change in the report.
+    /// reports a lost group and lost setuid and setgid bits, and names the change in the report.
     pub(super) fn handled(&self, file: DoneFile, work: Changes) -> Result<Done, TransferError> {
         let has_special_bits = matches!(file.entry, Entry::File(File { mode, .. }) if written_mode(mode) != mode);
         let drops_special_bits =
             self.pass.target.capabilities().has_directories() && !self.pass.job.options.keep_owners;
-        if has_special_bits && drops_special_bits && self.pass.job.mode != Mode::Check {
+        // A file that the target had with this very mode and time is left as it is.
+        let is_untouched = has_special_bits
+            && work.compared > 0
+            && self.pass.at_target.get(&file.path)?.is_some_and(|old| old.entry == file.entry.without_digest());
+        if has_special_bits && drops_special_bits && !is_untouched && self.pass.job.mode != Mode::Check {
             self.pass.report(
                 &file.path,
                 FileReason::MetadataDropped,
                 "its setuid or setgid bit is kept only with --keep-owners",
             )?;
         }
+        self.pass.report_lost_group(&file.path)?;
         let change_counts =
             [(work.added, FileReason::Added), (work.changed, FileReason::Changed), (work.renamed, FileReason::Renamed)];
         if let Some((_, reason)) = change_counts.into_iter().find(|(files, _)| *files > 0 && !file.entry.is_directory())

@@ -28,6 +28,14 @@ impl Journal {
             .collect())
     }
 
+    /// Returns the locations whose claims were stored in the Storage directory `kept_in`.
+    pub(crate) fn places_claimed_in(&self, kept_in: &str) -> Result<Vec<String>, TransferError> {
+        let sql = "SELECT place FROM claims WHERE kept_in = ?1";
+        self.with("read claims", |connection| {
+            connection.prepare_cached(sql)?.query_map([kept_in], |row| row.get(0))?.collect()
+        })
+    }
+
     /// Records which copy owns the location `place`. `kept_in` is the Storage directory that also stores the claim, or
     /// is empty if none does.
     pub(crate) fn record_claim(&self, place: &str, kept_in: &str, claim: &Claim) -> Result<(), TransferError> {
