@@ -39,25 +39,6 @@ pub struct MoveKeys {
     timeout: Duration,
 }
 
-/// The namespace in which to store new keys: the system namespace if the user can write there, otherwise
-/// [`OLD_NAMESPACE`].
-///
-/// A dry run of creating a Secret decides. It fails if an older hub has no system namespace, or if the user's role does
-/// not cover it.
-pub(crate) async fn namespace(client: &Client) -> Result<&'static str> {
-    let path = client::with_query(&objects::path(&Secret::INFO, SYSTEM_NAMESPACE, None), [("dryRun", "All")]);
-    let trial = json!({ "metadata": { "generateName": "trial-" } });
-    match client::write(client, Method::POST, &path, Some((JSON, &trial))).await {
-        Err(failure) if matches!(failure.code(), Some(403 | 404)) => {
-            eprintln!(
-                "warning: using namespace {OLD_NAMESPACE} for the keys, where its editors can read them: {failure}"
-            );
-            Ok(OLD_NAMESPACE)
-        }
-        answer => Ok(answer.map(|_| SYSTEM_NAMESPACE)?),
-    }
-}
-
 /// A Storage or repository whose keys are in [`OLD_NAMESPACE`], where that namespace's editors can read them.
 struct Exposed {
     info: &'static KindInfo,

@@ -7,6 +7,7 @@ use anyhow::{Context as _, Result, bail, ensure};
 use clap::{Args, Subcommand};
 use fluvial_kinds::dialect::UNTRIMMED_PASSWORD;
 use fluvial_kinds::kinds::backuprepository::{CHECK_REQUESTED, LIST_REQUESTED, PRUNE_REQUESTED};
+use fluvial_kinds::kinds::core::SYSTEM_NAMESPACE;
 use fluvial_kinds::kinds::{
     BackupRepository, BackupRepositorySpec, BackupRepositoryStatus, Cluster, DataBackup, Retention,
 };
@@ -215,9 +216,12 @@ async fn create(client: &Client, mut arguments: Create) -> Result<()> {
     secret.insert(PASSWORD.to_owned(), password.value);
     secret.extend(password.untrimmed.map(|text| (UNTRIMMED_PASSWORD.to_owned(), text)));
     let name = &arguments.name;
-    let namespace = crate::commands::common::fleet_keys::namespace(client).await?;
-    let options_secret =
-        OptionsSecret::new(namespace, format!("{name}-repository-options"), format!("repository.{name}"), secret);
+    let options_secret = OptionsSecret::new(
+        SYSTEM_NAMESPACE,
+        format!("{name}-repository-options"),
+        format!("repository.{name}"),
+        secret,
+    );
     // The password shares one Secret with the secret options, but the spec refers to it in a field of its own.
     let with_namespace = true;
     let (password_references, encrypt_options): (Vec<_>, Vec<_>) =

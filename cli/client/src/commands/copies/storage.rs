@@ -10,6 +10,7 @@ use std::path::PathBuf;
 use anyhow::{Context as _, Result, bail};
 use clap::{Args, Subcommand};
 use fluvial_base::backends::{self, Backend};
+use fluvial_kinds::kinds::core::SYSTEM_NAMESPACE;
 use fluvial_kinds::kinds::{Storage, StorageSpec};
 use fluvial_kinds::resource::Resource as _;
 use kube::Client;
@@ -161,9 +162,7 @@ pub(crate) async fn create(client: &Client, name: &str, spec: StorageSpec, optio
 /// Creates `storage` with these options, and a Secret for the secret ones. Unlike [`create`], it takes the whole
 /// object, which can have labels.
 pub(crate) async fn create_object(client: &Client, mut storage: Storage, options: SplitOptions) -> Result<Storage> {
-    // Without secret options no Secret is stored, so its namespace does not matter.
-    let namespace = if options.secret.is_empty() { "" } else { fleet_keys::namespace(client).await? };
-    let secret = secret_of(namespace, &storage.metadata.name, options.secret);
+    let secret = secret_of(SYSTEM_NAMESPACE, &storage.metadata.name, options.secret);
     storage.spec.options = options.plain;
     storage.spec.encrypt_options = secret.references(true);
     let storage = storage.to_value().context("writing the storage as JSON")?;

@@ -6,7 +6,6 @@ from __future__ import annotations
 import re
 import time
 import uuid
-import warnings
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any
@@ -18,8 +17,6 @@ from ..errors import (
     AlreadyExists,
     ApiError,
     Conflict,
-    FluvialWarning,
-    Forbidden,
     NotFound,
     NotReady,
     Timeout,
@@ -255,16 +252,7 @@ class Resource:
         if not backend or not backend.credentials:
             return cls(hub, kind, hub.request("POST", collection, manifest, requireReferences=strict))
         hub.request("POST", collection, manifest, dryRun="All", requireReferences=strict)
-        if backend.namespace:
-            try:
-                trial = {"metadata": {"generateName": "trial-"}}
-                hub.request("POST", SECRET.collection(backend.namespace), trial, dryRun="All")
-                namespace = backend.namespace
-            except (Forbidden, NotFound) as error:
-                # An older hub has no system namespace, and the user's role may not cover it.
-                message = f"using namespace default for the keys, where its editors can read them: {error}"
-                warnings.warn(message, FluvialWarning, stacklevel=4)
-                manifest = with_keys_in_default(manifest)
+        namespace = backend.namespace or namespace
         owner = f"{kind.name.lower().removeprefix('backup')}.{manifest['metadata']['name']}"[:63].rstrip(".-")
         with suppress(NotFound):
             leftover = Resource._get(hub, SECRET, namespace, backend.secret)

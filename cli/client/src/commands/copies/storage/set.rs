@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use anyhow::{Result, bail};
 use clap::Args;
+use fluvial_kinds::kinds::core::SYSTEM_NAMESPACE;
 use fluvial_kinds::kinds::{Cluster, Storage};
 use fluvial_kinds::resource::Resource as _;
 use http::Method;
@@ -13,7 +14,7 @@ use serde_json::json;
 
 use super::check;
 use crate::client::{self, MERGE_PATCH};
-use crate::commands::common::fleet_keys::{self, OLD_NAMESPACE};
+use crate::commands::common::fleet_keys::OLD_NAMESPACE;
 use crate::commands::common::options::{Options, OptionsSecret, SplitOptions};
 use crate::{objects, output};
 
@@ -56,8 +57,7 @@ pub(super) async fn run(client: &Client, Set { name, cluster, options }: Set) ->
     let mut secret_keys = references.iter().map(|option| &option.value_from.secret_key_ref);
     let uses_old_secret =
         secret_keys.any(|key| key.name == old_secret.name() && matches!(key.namespace.as_str(), "" | OLD_NAMESPACE));
-    let namespace =
-        if uses_old_secret || secret.is_empty() { OLD_NAMESPACE } else { fleet_keys::namespace(client).await? };
+    let namespace = if uses_old_secret || secret.is_empty() { OLD_NAMESPACE } else { SYSTEM_NAMESPACE };
     if uses_old_secret && !secret.is_empty() {
         eprintln!("warning: the editors of namespace {namespace} can read these keys: run `fluvial storage move-keys`");
     }
