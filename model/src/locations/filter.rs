@@ -11,14 +11,15 @@ use crate::source_filter::SourceFilter;
 /// rsync or the AWS CLI would. Returns warnings for the user.
 ///
 /// # Errors
-/// If an `include` pattern is meant as an exception to an `exclude` pattern, which it is not.
+/// If a pattern begins with the source's own path, or an `include` pattern is meant as an exception to an `exclude`
+/// pattern, which it is not.
 pub fn settle_filter(request: &mut LocationRequest) -> Result<Vec<String>, String> {
-    let mut warnings: Vec<String> = request
-        .exclude
-        .iter()
-        .chain(&request.include)
-        .filter_map(|pattern| absolute_path_warning(pattern, request))
-        .collect();
+    if let Some(why) =
+        request.exclude.iter().chain(&request.include).find_map(|pattern| full_path_refusal(pattern, request))
+    {
+        return Err(why);
+    }
+    let mut warnings = Vec::new();
     let includes_all_directories = request.include.iter().any(|pattern| pattern == "*/");
     if includes_all_directories && request.exclude.iter().any(|pattern| pattern == "*") {
         // Only rsync needs `--include '*/'`, so read the two lists as rsync's flags, with `--exclude '*'` last.
@@ -56,9 +57,9 @@ fn widened(pattern: &str) -> String {
     if needs_any_depth { format!("**/{pattern}") } else { pattern }
 }
 
-/// Returns a warning if a filter pattern begins with a source's full path or URI. Patterns are relative to the source,
-/// so such a pattern probably matches nothing.
-fn absolute_path_warning(pattern: &str, request: &LocationRequest) -> Option<String> {
+/// Returns a refusal if a filter pattern begins with a source's full path or URI. Patterns are relative to the source,
+/// so such an `exclude` would copy the very files that the user wants to keep back.
+fn full_path_refusal(pattern: &str, request: &LocationRequest) -> Option<String> {
     let pattern_below = |source: &String| {
         let source_root = source.strip_prefix("file://").unwrap_or(source).trim_end_matches('/');
         let relative_pattern = pattern.trim_start_matches('!').strip_prefix(source_root)?;
@@ -66,9 +67,10 @@ fn absolute_path_warning(pattern: &str, request: &LocationRequest) -> Option<Str
             .then(|| printable(relative_pattern))
     };
     let relative_pattern = request.sources.iter().find_map(pattern_below)?;
+    let negation = if pattern.starts_with('!') { "!" } else { "" };
     Some(format!(
-        "the pattern '{}' probably matches nothing, because a leading / means the top of the source: write \
-         '{relative_pattern}'",
+        "the pattern '{}' repeats the path of the source, but a leading / means the top of the source: write \
+         '{negation}{relative_pattern}', or leave out the leading / if the source does have that path inside it",
         printable(pattern)
     ))
 }
@@ -134,6 +136,20 @@ mod tests {
             assert_eq!(settled(include, exclude).as_deref(), Ok(files), "{include} without {exclude}");
         }
         assert!(settled("*.jpg keep.log", "*.log").unwrap_err().contains("--exclude '!keep.log'"));
-        assert!(settled("", "/home/ann/d").unwrap().ends_with("write '/d'"));
+    }
+
+    // Promise: locations/filter-paths
+    #[test]
+    fn a_pattern_with_the_path_of_the_source_is_refused() {
+        for (include, exclude, advice) in [
+            ("", "/home/ann/d", "write '/d'"),
+            ("/home/ann/d", "", "write '/d'"),
+            ("", "*.log !/home/ann/keep.log", "write '!/keep.log'"),
+        ] {
+            assert!(settled(include, exclude).unwrap_err().contains(advice), "{include} without {exclude}");
+        }
+        for exclude in ["home/ann/d", "/home/anna/d"] {
+            assert_eq!(settled("", exclude).as_deref(), Ok("a.jpg keep.log d/b.jpg d/e/tmp/key"));
+        }
     }
 }
