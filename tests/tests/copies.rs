@@ -12,6 +12,7 @@ pub(crate) mod notifications;
 pub(crate) mod pinned_versions;
 pub(crate) mod proxy_variables;
 pub(crate) mod relay;
+mod safe_defaults;
 pub(crate) mod sequences;
 pub(crate) mod shared_copies;
 pub(crate) mod source_filters;

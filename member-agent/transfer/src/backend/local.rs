@@ -427,6 +427,8 @@ impl StorageBackend for LocalBackend {
     async fn set_directory_mode(&self, path: &RelativePath, mode: u32) -> Result<(), TransferError> {
         let below = path.clone();
         self.run("set mode", path, move |inner, full| {
+            let replaced = inner.visible.as_deref().filter(|_| full == inner.root.as_path());
+            let mode = replaced.map_or(mode, |visible| write::no_wider_than(mode, visible));
             let directory = write::open_inside(&inner.root, full)?;
             directory.set_permissions(Permissions::from_mode(inner.groups.give(&below, &directory, mode)?))
         })

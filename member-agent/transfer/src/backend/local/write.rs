@@ -256,9 +256,26 @@ pub(super) fn sync(root: &Path, files: &[PathBuf]) -> io::Result<()> {
     Ok(nix::unistd::syncfs(FsFile::open(root)?)?)
 }
 
-/// Syncs the tree, renames it into place, and syncs the parent directory.
+/// Takes from `mode` the permissions that the directory `visible`, if there is one, withholds from its group and others.
+pub(super) fn no_wider_than(mode: u32, visible: &Path) -> u32 {
+    let existing = fs::symlink_metadata(visible).ok().filter(fs::Metadata::is_dir);
+    existing.map_or(mode, |existing| mode & (existing.mode() | !0o077))
+}
+
+/// Syncs the tree, renames it into place, and syncs the parent directory. If the tree replaces an empty directory, it
+/// gets that directory's owner where that is allowed, and is open to nobody whom that directory kept out.
 pub(super) fn commit(root: &Path, visible: &Path) -> io::Result<()> {
     fs::create_dir_all(root)?;
+    if let Some(replaced) = fs::symlink_metadata(visible).ok().filter(fs::Metadata::is_dir) {
+        let top = open_inside(root, root)?;
+        // Failure is expected of an agent that is not root. The group is checked below.
+        _ = std::os::unix::fs::fchown(&top, Some(replaced.uid()), Some(replaced.gid()));
+        let found = top.metadata()?;
+        let mode = no_wider_than(found.mode() & 0o7777, visible);
+        // Another group than the replaced directory's gets no more than everybody else.
+        let withheld = if found.gid() == replaced.gid() { 0 } else { 0o070 & !(mode << 3) };
+        top.set_permissions(Permissions::from_mode(mode & !withheld))?;
+    }
     nix::unistd::syncfs(FsFile::open(root)?)?;
     fs::rename(root, visible)?;
     match visible.parent() {
