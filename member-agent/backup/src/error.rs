@@ -17,6 +17,14 @@ pub enum BackupError {
         /// The repository's location, without secrets.
         backend: String,
     },
+    /// A new repository was to be created without a password.
+    #[error(
+        "create repository {backend}: the password is empty, so anyone who can read it could read the backups; give one"
+    )]
+    EmptyPassword {
+        /// The repository's location, without secrets.
+        backend: String,
+    },
     /// No repository exists at the location.
     #[error(
         "open repository {backend}: there is none; mount its volume, or create it with `fluvial repository create`"

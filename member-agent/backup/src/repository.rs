@@ -123,12 +123,22 @@ pub struct Repository {
 
 impl Repository {
     /// Creates a repository, unless one exists that the password opens. Returns true if it was created.
+    ///
+    /// # Errors
+    /// [`BackupError::EmptyPassword`] if there is no repository yet and the password is empty.
     pub fn create(target: &Target, handle: &Handle, cancel: CancellationToken) -> Result<bool, BackupError> {
         match Self::open(target, handle, cancel.clone()) {
-            Ok(_) => return Ok(false),
-            Err(BackupError::NoRepository { .. }) => {}
-            Err(error) => return Err(error),
+            Ok(_) => Ok(false),
+            Err(BackupError::NoRepository { backend }) if target.password.expose_secret().is_empty() => {
+                Err(BackupError::EmptyPassword { backend })
+            }
+            Err(BackupError::NoRepository { .. }) => Self::initialize(target, handle, cancel).map(|()| true),
+            Err(error) => Err(error),
         }
+    }
+
+    /// Writes the key and the configuration of a new repository.
+    pub(crate) fn initialize(target: &Target, handle: &Handle, cancel: CancellationToken) -> Result<(), BackupError> {
         let (files, stop, store) = open_store(target, handle, cancel)?;
         let new_repository = rustic_core::Repository::new(&options(), &backends(&store));
         let new_repository = new_repository.map_err(|error| BackupError::library("make", files.backend(), &error))?;
@@ -147,7 +157,7 @@ impl Repository {
             new_repository.init(&Credentials::password(target.password.expose_secret()), &key_options, &config);
         let init_result = init_result.map_err(|error| BackupError::library("make", files.backend(), &error));
         stop.settle(init_result)?;
-        Ok(true)
+        Ok(())
     }
 
     /// Opens a repository with the target's password, and checks that its format is supported.

@@ -100,7 +100,7 @@ impl From<BackupError> for WorkError {
             BackupError::Version { .. } => Reason::Unsupported,
             BackupError::Locked { .. } | BackupError::LockLost { .. } => Reason::Locked,
             BackupError::Damaged { .. } => Reason::Corrupt,
-            BackupError::Ambiguous { .. } => Reason::Invalid,
+            BackupError::Ambiguous { .. } | BackupError::EmptyPassword { .. } => Reason::Invalid,
             BackupError::Repository { .. } | BackupError::File { .. } => Reason::Internal,
         };
         Self::new(failure_reason, &error, error.is_transient())

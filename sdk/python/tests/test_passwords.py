@@ -33,6 +33,6 @@ def test_a_repository_with_an_untrimmed_password_opens_from_its_file(register, t
     register(password_file=tmp_path / "password")
 
 
-def test_an_empty_password_is_a_warning(register):
-    with pytest.warns(fluvial.FluvialWarning, match="empty"):
+def test_an_empty_password_creates_no_repository(register):
+    with pytest.raises(fluvial.NotReady, match="the password is empty"):
         register(password="")

@@ -85,7 +85,6 @@ fn password_files_are_read_as_restic_reads_them_and_open_existing_repositories()
         let arguments = ["repository", "create", name, "--uri", &uri, "--cluster", "a", "--password", password];
         let output = up.api.command().args(arguments).output().unwrap();
         assert!(output.status.success(), "{name}: {output:?}");
-        String::from_utf8(output.stderr).unwrap()
     };
     let text = "\u{feff} pä 🔑\u{a0}\t\r\n";
     let utf16 = |bytes: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(bytes).collect::<Vec<u8>>();
@@ -96,12 +95,10 @@ fn password_files_are_read_as_restic_reads_them_and_open_existing_repositories()
         restic(&up.folder().join("new"), &["--password-file", file.to_str().unwrap(), "--no-lock", "snapshots"])
             .unwrap();
     }
-    for (name, password) in [("untrimmed", "\u{feff}secret "), ("empty", "")] {
-        create(name, name, password);
-        fs::write(&file, format!("{password}\n")).unwrap();
-        let warnings = create(&format!("{name}-again"), name, &from_file);
-        assert_eq!(warnings.contains("the password is empty"), password.is_empty(), "{warnings}");
-    }
+    let untrimmed = "\u{feff}secret ";
+    create("untrimmed", "untrimmed", untrimmed);
+    fs::write(&file, format!("{untrimmed}\n")).unwrap();
+    create("untrimmed-again", "untrimmed", &from_file);
 }
 
 #[test]

@@ -39,3 +39,14 @@ fn a_restore_leaves_a_private_directory_private() {
         assert_eq!(fs::read_to_string(target.join("file")).unwrap(), "first");
     }
 }
+
+#[test]
+fn a_blank_password_protects_no_backup_and_no_snapshot() {
+    let up = Up::start(1, &["a"]);
+    let top = up.folder().display();
+    fs::write(up.folder().join("blank"), " \n").unwrap();
+    let create = format!("repository create vault --cluster a --uri {top}/vault --password @{top}/blank");
+    run(&up.api, &create, 1, "the password is empty");
+    run(&up.api, &format!("hub snapshot save {top}/saved --password @{top}/blank"), 1, "it is blank");
+    assert!(!up.folder().join("vault/config").exists() && !up.folder().join("saved").exists());
+}

@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
 use clap::Subcommand;
 use clap::error::ErrorKind;
 use fluvial_hub::snapshot::{self, Contents, RestoreOptions, RestoreReport, SnapshotError};
@@ -70,6 +70,10 @@ pub(super) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
     match command {
         Command::Save(options) => {
             let password = read_password(&options.password)?;
+            ensure!(
+                !password.value.expose_secret().trim().is_empty(),
+                "--password: it is blank, and the snapshot holds the fleet's keys; give a password"
+            );
             let save::Saved { file, contents } = Box::pin(save::run(kubeconfig, options, password.value)).await?;
             output::print(&format!("{} has {}", file.display(), summary(&contents)))
         }
@@ -110,11 +114,10 @@ fn read_password(text: &str) -> Result<SecretValue> {
         clap::Error::raw(ErrorKind::ValueValidation, message).exit()
     }
     let mut password = secret_value(text).context("reading the password")?;
-    // No key can be derived from an empty password, so use the white space of a blank file as the password.
+    // Earlier releases took the white space of a blank file for the password, and their snapshots must still open.
     if password.value.expose_secret().is_empty()
         && let Some(blank) = password.untrimmed.take()
     {
-        eprintln!("warning: the password file is blank, so the password is easy to guess");
         password.value = blank;
     }
     Ok(password)

@@ -1,4 +1,4 @@
-//! Tests with malformed snapshots that no correct program writes. Building them needs the private `Packer`, so these
+//! Tests with snapshots and repositories that Fluvial refuses to write. Building them needs private functions, so these
 //! cannot be integration tests.
 
 use std::fs;
@@ -66,4 +66,19 @@ fn a_restore_writes_nothing_through_a_link_of_a_crafted_snapshot() {
         assert_eq!(fs::read_dir(&outside).unwrap().count(), 0, "{case}");
     }
     assert_eq!(fs::read_link(folder.path().join("honest/a")).unwrap(), outside);
+}
+
+// Promise: backups/empty-password
+#[test]
+fn an_empty_password_opens_a_repository_but_creates_none() {
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("repository");
+    let location = Location::new(format!("file://{}", path.display()));
+    let target = Target { location, password: "".into(), untrimmed_password: None };
+    let create = || Repository::create(&target, runtime.handle(), CancellationToken::new());
+    assert!(matches!(create(), Err(crate::BackupError::EmptyPassword { .. })));
+    assert!(!path.join("config").exists());
+    Repository::initialize(&target, runtime.handle(), CancellationToken::new()).unwrap();
+    assert!(!create().unwrap());
 }

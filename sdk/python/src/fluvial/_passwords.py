@@ -34,10 +34,7 @@ def repository_password(password: str | None, file: StrPath | None) -> tuple[str
         password, untrimmed = _read(file)
     elif password is None or file is not None:
         raise TypeError("give either password or password_file")
-    if not password:
-        message = "the password is empty: anyone who can read the repository can read the backups"
-        warnings.warn(message, FluvialWarning, stacklevel=3)
-    elif file is None and password != _trimmed(password):
+    if file is None and password != _trimmed(password):
         message = "restic drops the white space or byte order mark around this password from a file: use password_file"
         warnings.warn(message, FluvialWarning, stacklevel=3)
     return password, untrimmed

@@ -15,7 +15,6 @@ use fluvial_kinds::meta::ConditionStatus;
 use fluvial_kinds::resource::Resource as _;
 use http::Method;
 use kube::Client;
-use secrecy::ExposeSecret as _;
 use serde_json::{Value, json};
 
 use crate::args::duration;
@@ -206,12 +205,6 @@ async fn create(client: &Client, mut arguments: Create) -> Result<()> {
 
     // Put the password and the secret options into one Secret.
     let password = options::secret_value(&arguments.password).context("--password")?;
-    if password.value.expose_secret().is_empty() {
-        eprintln!(
-            "warning: the password is empty: anyone who can read the repository can read the backups, and restic \
-             opens it only with --insecure-no-password"
-        );
-    }
     let mut secret = options.secret;
     secret.insert(PASSWORD.to_owned(), password.value);
     secret.extend(password.untrimmed.map(|text| (UNTRIMMED_PASSWORD.to_owned(), text)));
