@@ -84,6 +84,10 @@ fn commands_go_on_to_the_next_hub_and_the_last_one_saves_a_snapshot() {
     let older = save(&[&path("survivor"), "--data-dir", fleet.hub_dir(1).to_str().unwrap()]);
     let said = String::from_utf8_lossy(&older.stderr);
     assert!(!older.status.success() && said.contains("is newer"), "{said}");
+    let newer = folder.join("kept/hubs-20220101T000000Z.snapshot");
+    fs::copy(path("survivor"), &newer).unwrap();
+    let older = save(&[&path("kept"), "--keep=1", "--data-dir", fleet.hub_dir(1).to_str().unwrap()]);
+    assert!(older.status.success() && newer.exists(), "{older:?}");
     // A snapshot can be saved from the data directory of a hub that was killed, as by a power cut.
     fleet.kill_hub(3);
     let stopped = save(&[&path("stopped"), "--data-dir", fleet.hub_dir(3).to_str().unwrap()]);

@@ -87,11 +87,11 @@ pub(super) async fn run(kubeconfig: Option<PathBuf>, options: Options, password:
         eprintln!("warning: the snapshot is saved, but `fluvial status` will not show it: {error:#}");
     }
     if let Some(keep) = keep {
-        let unrelated_snapshots = prune(folder, &file, &contents.header.cluster, keep.into())
+        let unrelated_snapshots = prune(folder, &file, &contents, keep.into())
             .with_context(|| format!("deleting old snapshots in {}", folder.display()))?;
         if unrelated_snapshots > 0 {
             eprintln!(
-                "--keep leaves {} in {}: of another fleet, from before a restore, or unreadable",
+                "--keep leaves {} in {}: of another fleet, from before a restore, newer, or unreadable",
                 output::count(unrelated_snapshots, "snapshot", "snapshots"),
                 folder.display()
             );
@@ -195,12 +195,13 @@ async fn download(
     }
 }
 
-/// Deletes the oldest snapshots of `fleet` in `folder`, so that `keep` remain. Returns the number of other snapshots
-/// that it has left alone.
+/// Deletes the oldest snapshots of the fleet in `folder`, so that `keep` remain. `newest` was just saved, with
+/// `contents`. Returns the number of other snapshots that it has left alone.
 ///
 /// Only files named by [`NAME`] count. `newest` always stays, even if the clock has gone back. Unreadable snapshots and
-/// those of other fleets stay too, since they may be all that is left of a lost fleet.
-fn prune(folder: &Path, newest: &Path, fleet: &str, keep: usize) -> std::io::Result<u64> {
+/// those of other fleets stay too, since they may be all that is left of a lost fleet. So do those with later
+/// writes than `newest`, which may come from a hub that was behind.
+fn prune(folder: &Path, newest: &Path, contents: &Contents, keep: usize) -> std::io::Result<u64> {
     let mut older_snapshots = Vec::new();
     let mut unrelated_snapshots = 0;
     for entry in std::fs::read_dir(folder)? {
@@ -209,7 +210,10 @@ fn prune(folder: &Path, newest: &Path, fleet: &str, keep: usize) -> std::io::Res
         if jiff::civil::DateTime::strptime(NAME, entry.file_name().as_encoded_bytes()).is_err() || path == newest {
             continue;
         }
-        if snapshot::read_header(&path).is_ok_and(|header| header.cluster == fleet) {
+        let saved = &contents.header;
+        if snapshot::read_header(&path)
+            .is_ok_and(|header| header.cluster == saved.cluster && header.revision <= saved.revision)
+        {
             older_snapshots.push(path);
         } else {
             unrelated_snapshots += 1;
