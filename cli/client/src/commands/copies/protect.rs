@@ -371,8 +371,8 @@ async fn catch_up(client: &Client, mut rule: CopyRule, limit: Duration) -> Resul
     let deadline = tokio::time::Instant::now() + limit;
     let namespace = &rule.metadata.namespace.clone();
     for name in &rule.spec.datasets.names.clone() {
-        crate::commands::data::dataset::scan_now(client, namespace, name).await?;
-        if let Some(why) = scan_problem(client, namespace, name).await {
+        let scan_failure = Box::pin(crate::commands::data::dataset::try_scan(client, namespace, name)).await?;
+        if let Some(why) = scan_problem(client, namespace, name).await.or(scan_failure) {
             bail!("rule \"{}\" stays in force, but its copies are of an earlier listing: {why}", rule.metadata.name);
         }
         let mut scanned_version = None;

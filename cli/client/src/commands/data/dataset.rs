@@ -27,7 +27,7 @@ use kube::Client;
 use serde_json::json;
 
 use self::common::{RequestedScan, request_scan, wait_for_digests, wait_for_scan, warn_if_only_links};
-pub(crate) use self::common::{name_and_version, options_secret, path, scan_now, scanned, totals};
+pub(crate) use self::common::{name_and_version, options_secret, path, scanned, totals, try_scan};
 pub(crate) use self::mounts::target_uri;
 use crate::args::{Namespace, duration, pair};
 use crate::client::{self, MERGE_PATCH};

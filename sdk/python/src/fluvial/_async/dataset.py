@@ -557,10 +557,16 @@ class AsyncDataset(AsyncResource, AsyncSteps):
         await async_call(flush, self._hub.config.server, self._path)
 
     async def _scan_now(self) -> None:
-        """Scans the sources so that the current version matches them. Warns if the last scan must be used instead."""
-        if why := await self._scan():
-            message = f"this is {self.name!r} as of its last scan, and its sources may have changed since: {why}"
-            warnings.warn(message, FluvialWarning, stacklevel=3)
+        """Scans the sources so that the current version matches them. Raises `NotReady` if the scan fails."""
+        try:
+            why = await self._scan()
+        except Forbidden as error:
+            await self._changed()
+            warnings.warn(f"this is {self.name!r} as of its last scan: {error}", FluvialWarning, stacklevel=3)
+            return
+        if why:
+            message = f"the sources of {self.name!r} cannot be scanned: {why}; at() selects an earlier listing"
+            raise NotReady(message, "SourceUnreadable")
 
     async def _scan(self) -> str | None:
         """Scans the sources, or returns why it cannot."""

@@ -113,8 +113,19 @@ pub(super) async fn wait_for_digests(
 
 /// Scans a dataset and waits for the result, so that its current version matches its sources.
 ///
-/// A failed scan is no error. It only causes a warning that the result of the last scan is used.
-pub(crate) async fn scan_now(client: &Client, namespace: &str, name: &str) -> Result<()> {
+/// # Errors
+/// If the scan fails, because the last version would then pass for the sources as they are now. A user who may not
+/// request a scan always sees the last version, and gets a warning.
+pub(super) async fn scan_now(client: &Client, namespace: &str, name: &str) -> Result<()> {
+    let Some(why) = Box::pin(try_scan(client, namespace, name)).await? else { return Ok(()) };
+    bail!(
+        "the sources of dataset {name} cannot be scanned: {why}; to take an earlier listing, write {name}@NUMBER with a \
+         number from `fluvial dataset versions {name}`"
+    )
+}
+
+/// As [`scan_now`], but returns why the scan has failed, for callers that can go on without it.
+pub(crate) async fn try_scan(client: &Client, namespace: &str, name: &str) -> Result<Option<String>> {
     let url = format!("{}/scan", path(namespace, name)?);
     let scan = async {
         let mut first_answer = Some(client::write(client, Method::POST, &url, None).await?);
@@ -134,14 +145,16 @@ pub(crate) async fn scan_now(client: &Client, namespace: &str, name: &str) -> Re
         .await
     };
     let status_code = |error: &anyhow::Error| error.downcast_ref().and_then(client::Failure::code);
-    // `stale_reason` says why the dataset may be out of date, or is `None` if the scan has succeeded.
-    let stale_reason = match scan.await {
+    Ok(match scan.await {
         Ok(Ok(warning)) => warning,
-        Err(error) if status_code(&error) == Some(403) => Some("you may not request a scan".to_owned()),
+        Err(error) if status_code(&error) == Some(403) => {
+            eprintln!("warning: this is dataset {name} as of its last scan, because you may not request a scan");
+            None
+        }
         // If there is no such dataset, the caller's next request reports that. Otherwise the hub is of an earlier
         // release and lacks the route, so request the scan by annotation.
         Err(error) if status_code(&error) == Some(404) => {
-            let Ok(Some(_)) = objects::get::<Dataset>(client, namespace, name).await else { return Ok(()) };
+            let Ok(Some(_)) = objects::get::<Dataset>(client, namespace, name).await else { return Ok(None) };
             let rescan = async {
                 let with_digests = false;
                 let request = request_scan(client, namespace, name, with_digests).await?.request;
@@ -151,14 +164,7 @@ pub(crate) async fn scan_now(client: &Client, namespace: &str, name: &str) -> Re
         }
         Err(error) => Some(error.to_string()),
         Ok(Err(_)) => Some(format!("the scan has not ended within {SCAN_TIMEOUT:?}")),
-    };
-    if let Some(stale_reason) = stale_reason {
-        eprintln!(
-            "warning: this is dataset {name} as of its last scan, and its sources may have changed since: \
-             {stale_reason}"
-        );
-    }
-    Ok(())
+    })
 }
 
 /// Why the queue with the notifications of the dataset's bucket cannot be read. `None` if it has no queue, the queue is

@@ -12,7 +12,7 @@ use kube::Client;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use super::common::{copies_of, path, scan_now};
+use super::common::{copies_of, path, try_scan};
 use super::tree::text;
 use crate::args::duration;
 use crate::client::{self, JSON};
@@ -146,7 +146,9 @@ impl FileHistory<'_> {
     pub(super) async fn erase(&self, arguments: &EraseArgs) -> Result<()> {
         let Self { client, namespace, name, file, .. } = *self;
         // Scan first, so that the hub knows that the path has been deleted at the source. Then request the erasure.
-        Box::pin(scan_now(client, namespace, name)).await?;
+        if let Some(why) = Box::pin(try_scan(client, namespace, name)).await? {
+            eprintln!("warning: the sources were not scanned, and may have the path again: {why}");
+        }
         let query = [("path", file)].into_iter().chain(arguments.dry_run.then_some(("dryRun", "All")));
         let url = client::with_query(&format!("{}/versions", path(namespace, name)?), query);
         let deadline = Instant::now() + arguments.timeout;
