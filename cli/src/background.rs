@@ -3,9 +3,10 @@
 //! Invariants: a process is signalled only while it holds the lock on `up.pid`, so a stale file is harmless; a fleet
 //! starts and is stopped under the lock on `start.lock`; a background process keeps no descriptor of its caller.
 
-use std::fs::{self, File, TryLockError};
-use std::io::{Seek as _, SeekFrom, Write as _};
+use std::fs::{self, File, Permissions, TryLockError};
+use std::io::{ErrorKind, Seek as _, SeekFrom, Write as _};
 use std::os::fd::RawFd;
+use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
@@ -22,6 +23,8 @@ use tokio::time::Instant;
 pub(crate) const PID_FILE: &str = "up.pid";
 pub(crate) const LOG_FILE: &str = "up.log";
 const LOCK_FILE: &str = "start.lock";
+/// What a fleet keeps in its data directory, beside a directory for each hub.
+pub(crate) const OWN_FILES: [&str; 5] = ["members", "kubeconfig", LOCK_FILE, LOG_FILE, PID_FILE];
 /// The default data directory, relative to the home directory.
 pub(crate) const DEFAULT_DATA_DIR: &str = ".local/share/fluvial";
 /// How long to wait until the background process is ready. It exceeds that process's own timeouts, so that the user
@@ -44,17 +47,38 @@ pub(crate) fn resolved(kubeconfig: Option<PathBuf>) -> Option<PathBuf> {
     client::kubeconfig(kubeconfig).ok()?.canonicalize().ok()
 }
 
+/// Creates a fleet's data directory if it is missing, and closes it and its log to other users.
+///
+/// A directory that `--data-dir` names keeps its mode if it holds other files too, because it may be a home or `/tmp`.
+pub(crate) fn make_private(data_dir: &Path) -> Result<()> {
+    fluvial_certs::files::create_private_dir(data_dir).with_context(|| format!("creating {}", data_dir.display()))?;
+    let is_own = |name: &str| OWN_FILES.contains(&name) || name.starts_with("hub-");
+    let mut entries = fs::read_dir(data_dir).with_context(|| format!("reading {}", data_dir.display()))?.flatten();
+    if data_dir.ends_with(DEFAULT_DATA_DIR) || entries.all(|entry| is_own(&entry.file_name().to_string_lossy())) {
+        restrict(data_dir, 0o700)?;
+    }
+    restrict(&data_dir.join(LOG_FILE), 0o600)
+}
+
+/// Sets the mode of a file, unless the file is missing or belongs to another user, such as the root of a volume.
+fn restrict(path: &Path, mode: u32) -> Result<()> {
+    match fs::set_permissions(path, Permissions::from_mode(mode)) {
+        Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::PermissionDenied) => Ok(()),
+        outcome => outcome.with_context(|| format!("setting the mode of {} to {mode:o}", path.display())),
+    }
+}
+
 /// The right to start or stop the fleet in a directory.
 ///
 /// The background process shares the lock as its standard input, so the lock lasts even if the caller is killed.
 pub(crate) struct StartLock(File);
 
 impl StartLock {
-    /// Waits for the lock. Creates the directory if it is missing.
+    /// Waits for the lock. Creates the directory if it is missing, and makes it private.
     pub(crate) async fn take(data_dir: &Path) -> Result<Self> {
         let path = data_dir.join(LOCK_FILE);
         let locking = || format!("locking {}", path.display());
-        fs::create_dir_all(data_dir).with_context(locking)?;
+        make_private(data_dir)?;
         let file = File::options().create(true).read(true).append(true).open(&path).with_context(locking)?;
         let began = Instant::now();
         let mut is_silent = true;
@@ -118,7 +142,7 @@ pub(crate) fn running(data_dir: &Path) -> Result<Option<Pid>> {
     let path = data_dir.join(PID_FILE);
     let reading = || format!("reading {}", path.display());
     let file = match File::open(&path) {
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
         file => file.with_context(reading)?,
     };
     // The running process holds an exclusive lock on the file, so a file that can be locked is stale.
@@ -172,7 +196,7 @@ pub(crate) async fn start(data_dir: &Path, lock: &StartLock, mut command: Comman
         );
     }
     let path = data_dir.join(LOG_FILE);
-    let log = File::options().create(true).read(true).append(true).open(&path);
+    let log = File::options().create(true).read(true).append(true).mode(0o600).open(&path);
     let mut log = log.with_context(|| format!("opening {}", path.display()))?;
     let log_start = log.metadata()?.len();
     let mut child = command

@@ -164,7 +164,7 @@ impl Federation {
         // The fleet's own files hold its keys and state, so agents must not treat them as part of a dataset.
         let hub_dirs = (1..=MAX_HUBS).map(|number| hub_dir(&data_dir, number));
         hub_dirs
-            .chain(["members", "kubeconfig", "start.lock", "up.log", "up.pid"].map(|name| data_dir.join(name)))
+            .chain(crate::background::OWN_FILES.map(|name| data_dir.join(name)))
             .for_each(|path| own_files::protect(&path));
         let lineage_server = catalog.lineage_server()?;
 

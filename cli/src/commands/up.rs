@@ -108,6 +108,8 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
         return announce(&fleet.ready, kubeconfig, "fluvial down");
     } else if is_default_fleet {
         start_lock = Some(StartLock::take(&data_dir).await?);
+    } else {
+        background::make_private(&data_dir)?;
     }
     if is_default_fleet && !local::has_members(&data_dir) {
         members.get_or_insert_with(|| vec!["local".to_owned()]);
