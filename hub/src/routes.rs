@@ -27,7 +27,7 @@
 //! | `GET …/namespaces/NS/datasets/NAME/tree?path=&root=&limit=&after=&stat=` | a directory or entry of a version ([`datasets::tree`]) |
 //! | `GET …/namespaces/NS/datasets/NAME/diff?from=&to=` | what differs between versions ([`datasets::tree`]) |
 //! | `GET …/namespaces/NS/datasets/NAME/file?path=&root=&cluster=` | a file's bytes ([`mod@datasets::file`]) |
-//! | `POST …/namespaces/NS/datasets/NAME/access?machine=&cluster=&ttlSeconds=` | agents to read from, with keys ([`datasets::direct`]) |
+//! | `POST …/namespaces/NS/datasets/NAME/access?machine=&cluster=&ttlSeconds=&also=` | agents to read from, with keys ([`datasets::direct`]) |
 //! | `DELETE …/namespaces/NS/datasets/NAME/copies?storage=&cluster=` | removes the dataset's copies ([`storages::copies`]) |
 //! | `POST …/namespaces/NS/datasets/NAME/copies?to=` | gives the copies to another dataset ([`storages::copies`]) |
 //! | `GET …/namespaces/NS/datasets/NAME/clusters?machine=&anyState=` | the clusters whose agents run on a machine ([`datasets::machine`]) |

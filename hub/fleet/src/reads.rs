@@ -20,7 +20,7 @@ use fluvial_model::protocol::report::CachePhase;
 use fluvial_model::routing::reads::{self, Candidate, Client};
 
 pub use self::fallbacks::fallbacks;
-pub use self::key::AccessKey;
+pub use self::key::{AccessKey, KeyDatasets};
 pub use self::loans::{clusters, lend, need_identity};
 use self::lookup::caches_of;
 pub use self::lookup::{has_version, resolve, secrets, sources};

@@ -183,7 +183,7 @@ fn listings_are_in_key_order_for_every_prefix_delimiter_and_page_size() {
     let keys: Vec<_> = (0..1500).map(|number| format!("wide/{number:0200}")).collect();
     keys.iter().for_each(|key| write(up.folder(), key, b""));
     up.api.path_dataset("wide", &wide);
-    assert!(s3.list("wide/", "/", 5000) == keys);
+    assert!(Settings::of(&up.api, &["wide"]).list("wide/", "/", 5000) == keys);
 }
 
 #[test]
@@ -234,6 +234,13 @@ fn keys_have_their_users_permissions_and_are_revoked_with_them() {
     }
 
     let admin = Settings::of(&api, &["shared"]);
+    assert_eq!((admin.get("private/file").err(), admin.open("private/file", false).err()), (Some(403), Some(403)));
+    assert_eq!(admin.list("", "", 10), ["shared/file"], "a key shows only the named datasets");
+    let variables = api.fluvial(&["dataset", "s3", "shared", "private@1"]).unwrap();
+    let variable = |name: &str| variables.split_once(&format!("{name}=")).unwrap().1.split_once(';').unwrap().0;
+    let both = admin.with("accessKeyId", variable("KEY_ID")).with("secretAccessKey", variable("SECRET_ACCESS_KEY"));
+    assert_eq!(both.list("", "", 10), ["private/file", "shared/file"]);
+    assert_eq!(both.get("private/file").unwrap(), b"secret");
     let brief = Settings::of(&api, &["shared", "--ttl=1s"]);
     api.fluvial(&["dataset", "unshare", "shared", "--with", "ann"]).unwrap();
     api.fluvial(&["user", "revoke", "bob"]).unwrap();

@@ -1,8 +1,9 @@
-//! Access keys for reading from one cluster's agent.
+//! Access keys for reading named datasets from one cluster's agent.
 //!
 //! The access key ID is the key's own record, encrypted with the hubs' data key and bound to the cluster. Invariant: a
 //! key expires, and is revoked, no later than the certificate or token that requested it.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use axum::http::Extensions;
@@ -26,8 +27,16 @@ pub struct AccessKey {
     groups: Vec<String>,
     issued: Timestamp,
     parent: Parent,
+    datasets: KeyDatasets,
     pub expires: Timestamp,
     pub secret: String,
+}
+
+/// The only datasets that an access key may read, in all their versions.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct KeyDatasets {
+    pub namespace: String,
+    pub names: BTreeSet<String>,
 }
 
 /// The credential with which an access key was requested. With impersonation, this is the real caller's credential,
@@ -67,7 +76,7 @@ fn context(cluster: &str) -> String {
 impl AccessKey {
     /// Creates an access key for the authenticated caller. It expires at `expires`, or with the caller's own credential
     /// if that is earlier.
-    pub fn new(extensions: &Extensions, now: Timestamp, expires: Timestamp) -> Result<Self, ApiError> {
+    pub fn new(extensions: &Extensions, datasets: KeyDatasets, now: Timestamp, expires: Timestamp) -> Result<Self, ApiError> {
         let who = extensions.get().and_then(Caller::user_info);
         let (who, (parent, until)) = who.zip(Parent::of(extensions)).ok_or(ApiError::Unauthorized)?;
         Ok(Self {
@@ -75,9 +84,15 @@ impl AccessKey {
             groups: who.groups.to_vec(),
             issued: now,
             parent,
+            datasets,
             expires: expires.min(until),
             secret: format!("{:032x}", rand::random::<u128>()),
         })
+    }
+
+    /// The datasets that the key was issued for. Its user still needs the right to read them.
+    pub(super) const fn datasets(&self) -> &KeyDatasets {
+        &self.datasets
     }
 
     /// Encrypts this key into its access key ID, which is valid only for the agent of `cluster`.

@@ -27,7 +27,7 @@ use serde_json::json;
 use tonic::metadata::MetadataValue;
 use tonic::{Request, Response, Status};
 
-use super::AccessKey;
+use super::{AccessKey, KeyDatasets};
 use super::fallbacks::fallbacks;
 use super::loans::{clusters, lend, need_identity};
 use super::lookup::{resolve, secrets, sources};
@@ -85,6 +85,19 @@ impl ReadCalls {
         let on = ActionTarget::Resource { group: DATA_GROUP, resource: "datasets", subresource, namespace, name };
         authorize(&self.rights, caller, Verb::Get, on)
     }
+
+    /// Checks that `key` was issued for the dataset, and that its user may read the dataset's files.
+    fn may_read(&self, key: &AccessKey, caller: &Caller, namespace: &str, name: &str) -> Result<(), Status> {
+        let datasets = key.datasets();
+        if datasets.namespace != namespace || !datasets.names.contains(name) {
+            return Err(Status::permission_denied(format!(
+                "the access key is not for dataset \"{}/{}\": name each dataset that you read in `fluvial dataset s3`",
+                printable(namespace),
+                printable(name)
+            )));
+        }
+        self.may_get(caller, "file", namespace, name).map_err(|denied| Status::permission_denied(denied.to_string()))
+    }
 }
 
 #[tonic::async_trait]
@@ -95,16 +108,15 @@ impl ReadService for ReadCalls {
         let ReadRequest { access_key, namespace, dataset: name, root } = request.into_inner();
         let (key, caller) = self.authenticate(&access_key, &cluster)?;
         let valid_ms = u64::try_from(key.expires.duration_since(self.clock.now()).as_millis()).unwrap_or_default();
-        let grant = ReadGrant { secret_key: key.secret, valid_ms, ..ReadGrant::default() };
+        let grant = ReadGrant { secret_key: key.secret.clone(), valid_ms, ..ReadGrant::default() };
         // Without a dataset, the agent asks only for the key's secret.
         if name.is_empty() {
             return Ok(Response::new(grant));
         }
 
-        // Check the user's right to read files, and find the dataset and the requested version.
+        // Check the right to read files, and find the dataset and the requested version.
         let (name, reference) = split_reference(&name);
-        self.may_get(&caller, "file", &namespace, name)
-            .map_err(|denied| Status::permission_denied(denied.to_string()))?;
+        self.may_read(&key, &caller, &namespace, name)?;
         let about_dataset = |what: &str| format!("dataset \"{}/{}\" {what}", printable(&namespace), printable(name));
         let lookup = self.objects.get::<Dataset>(&namespace, name, Consistency::Linearizable).await;
         let dataset =
@@ -176,33 +188,17 @@ impl ReadService for ReadCalls {
     async fn list_readable(&self, request: Request<ListReadableRequest>) -> Result<Response<ReadableNames>, Status> {
         let cluster = sessions::caller(&request)?;
         let ListReadableRequest { access_key, namespace, prefix } = request.into_inner();
-        let (_, caller) = self.authenticate(&access_key, &cluster)?;
-        let kind_prefix = Dataset::INFO.prefix();
-        let lists_namespaces = namespace.is_empty();
-        let prefix =
-            if lists_namespaces { format!("{kind_prefix}{prefix}") } else { Dataset::INFO.key(&namespace, &prefix) };
+        let (key, caller) = self.authenticate(&access_key, &cluster)?;
+        let KeyDatasets { namespace: key_namespace, names: key_names } = key.datasets();
         let mut names = BTreeSet::new();
-        let mut after = None;
-        for _ in 0..MAX_PAGES {
-            let request = ListRequest { prefix: prefix.clone(), after: after.take(), ..ListRequest::page(PAGE) };
-            let page = self.objects.store.list(request).await.map_err(unavailable)?;
-            for item in &page.items {
-                let Some((namespace, name)) = item.key.strip_prefix(&kind_prefix).and_then(|rest| rest.split_once('/'))
-                else {
-                    continue;
-                };
-                if self.may_get(&caller, "file", namespace, name).is_ok() {
-                    names.insert(if lists_namespaces { namespace } else { name }.to_owned());
-                }
-                // When listing namespaces, one readable dataset is enough, so skip the rest of the namespace. "~" sorts
-                // after every name.
-                let skips_rest_of_namespace = lists_namespaces && names.contains(namespace);
-                after = Some(Dataset::INFO.key(namespace, if skips_rest_of_namespace { "~" } else { name }));
-            }
-            if !page.more {
-                return Ok(Response::new(ReadableNames { names: names.into_iter().collect() }));
+        for name in key_names.iter().filter(|name| self.may_get(&caller, "file", key_namespace, name).is_ok()) {
+            let listed = if namespace.is_empty() { key_namespace } else { name };
+            if (namespace.is_empty() || namespace == *key_namespace) && listed.starts_with(&prefix) {
+                let store_key = Dataset::INFO.key(key_namespace, name);
+                let stored = self.objects.store.get(&store_key, Consistency::Linearizable).await.map_err(unavailable)?;
+                names.extend(stored.map(|_| listed.clone()));
             }
         }
-        Err(Status::failed_precondition(format!("more than {} datasets match: use a longer prefix", MAX_PAGES * PAGE)))
+        Ok(Response::new(ReadableNames { names: names.into_iter().collect() }))
     }
 }

@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, timeout_at};
 
 use crate::audit::{AuditAction, Origin};
-use crate::reads::{AccessKey, Permit, candidates, resolve};
+use crate::reads::{AccessKey, KeyDatasets, Permit, candidates, resolve};
 use crate::routes::agents::ask;
 use crate::routes::lookup::dataset;
 use crate::routes::state::RoutesState;
@@ -26,6 +26,8 @@ use crate::status::ApiError;
 /// Default and maximum lifetime of a key, in seconds.
 const TTL: u64 = 3600;
 const MAX_TTL: u64 = 7 * 24 * 3600;
+/// The maximum length of a key's further dataset names, because the key's ID holds them and travels in URLs.
+const MAX_NAMES_BYTES: usize = 2048;
 /// The maximum number of agents that are asked for their endpoint, best candidates first.
 const MAX_AGENTS: usize = 16;
 /// An agent is left out if it does not answer within this time, or within [`STRAGGLER_TIMEOUT`] after another agent has
@@ -41,20 +43,30 @@ pub(crate) struct AccessQuery {
     ttl_seconds: Option<u64>,
     #[serde(alias = "version")]
     root: Option<String>,
+    /// Further datasets of the namespace that the keys may read, separated by commas.
+    also: String,
 }
 
 /// `POST access`: the endpoints of the agents that can serve a version of the dataset, best first, each with a new
-/// access key for the caller.
+/// access key with which the caller reads this dataset.
 pub(crate) async fn create(
     State(state): State<RoutesState>,
     Path((namespace, name)): Path<(String, String)>,
-    Query(AccessQuery { machine, cluster, ttl_seconds, root: reference }): Query<AccessQuery>,
+    Query(AccessQuery { machine, cluster, ttl_seconds, root: reference, also }): Query<AccessQuery>,
     extensions: Extensions,
 ) -> Result<Json<Value>, ApiError> {
     let ttl = ttl_seconds.unwrap_or(TTL);
     if !(1..=MAX_TTL).contains(&ttl) {
         return Err(ApiError::BadRequest(format!("ttlSeconds is {ttl}; it must be from 1 to {MAX_TTL}")));
     }
+    if also.len() > MAX_NAMES_BYTES {
+        return Err(ApiError::BadRequest(format!(
+            "the names of the datasets have {} bytes, and one key holds {MAX_NAMES_BYTES}: ask for several keys",
+            also.len()
+        )));
+    }
+    let names = also.split(',').filter(|other| !other.is_empty()).chain([name.as_str()]).map(str::to_owned).collect();
+    let datasets = KeyDatasets { namespace: namespace.clone(), names };
     // Find the best agents for this version, at most one per cluster, and ask each for its endpoint.
     let dataset = dataset(&state.objects, &namespace, &name).await?;
     let root = resolve(&state.objects, &dataset, reference.as_deref()).await?;
@@ -77,7 +89,7 @@ pub(crate) async fn create(
     for (agent, endpoint) in agents.iter().zip(endpoints) {
         let Some(endpoint) = endpoint else { continue };
         // Each agent learns the secret of its key, so no two agents may share a key.
-        let key = AccessKey::new(&extensions, now, expires_at)?;
+        let key = AccessKey::new(&extensions, datasets.clone(), now, expires_at)?;
         expires_at = key.expires;
         audit_entry.add(&format!("cluster/{}", agent.cluster));
         items.push(json!({

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use clap::{Args, ValueEnum};
+use fluvial_kinds::kinds::dataset::reference::split_reference;
 use fluvial_mount::machine;
 use http::Method;
 use kube::Client;
@@ -16,7 +17,7 @@ use crate::{client, output};
 
 #[derive(Debug, Args)]
 pub struct Arguments {
-    /// The datasets, each as NAME or NAME@REF. DuckDB gets a secret for each.
+    /// The datasets, each as NAME or NAME@REF. The keys read no others. DuckDB gets a secret for each.
     #[arg(required = true, value_name = "NAME")]
     names: Vec<String>,
     #[command(flatten)]
@@ -68,12 +69,15 @@ pub(super) async fn run(client: &Client, arguments: Arguments) -> Result<()> {
     let namespace = arguments.namespace.of(client);
     let names = &arguments.names;
     let format = arguments.format;
+    // DuckDB and JSON have separate settings for each dataset. The other formats have one key for all datasets.
+    let is_separate = matches!(format, Format::Duckdb | Format::Json);
+    let others = names.iter().skip(1).filter(|_| !is_separate).map(|text| split_reference(text).0);
+    let mut also = others.collect::<Vec<_>>().join(",");
     let mut accesses = Vec::new();
     for name in names {
-        accesses.push(request_access(client, &arguments, name).await?);
+        accesses.push(request_access(client, &arguments, name, &std::mem::take(&mut also)).await?);
     }
-    // DuckDB and JSON have separate settings for each dataset, so each uses the first endpoint that the hub offers.
-    if matches!(format, Format::Duckdb | Format::Json) {
+    if is_separate {
         for (name, access) in names.iter().zip(&accesses) {
             print_settings(format, namespace, std::slice::from_ref(name), access, &access.items[0])?;
         }
@@ -89,12 +93,13 @@ pub(super) async fn run(client: &Client, arguments: Arguments) -> Result<()> {
     print_settings(format, namespace, names, &accesses[0], endpoint)
 }
 
-/// Asks the hub for the S3 endpoints and keys with which `NAME` or `NAME@REF` can be read. Fails if no member serves
-/// it.
+/// Asks the hub for the S3 endpoints and keys with which `NAME` or `NAME@REF` can be read. The keys `also` read
+/// the datasets in that comma-separated list. Fails if no member serves the dataset.
 async fn request_access(
     client: &Client,
     Arguments { namespace, cluster, ttl, .. }: &Arguments,
     text: &str,
+    also: &str,
 ) -> Result<Access> {
     let (name, version) = super::common::name_and_version(text, None)?;
     explain_time(client, namespace.of(client), (name, version)).await;
@@ -105,7 +110,7 @@ async fn request_access(
         [("machine", machine.as_str()), ("ttlSeconds", &ttl), ("cluster", cluster.as_deref().unwrap_or_default())];
     let path = client::with_query(
         &format!("{dataset_path}/access"),
-        query.into_iter().chain(version.map(|version| ("version", version))),
+        query.into_iter().chain([("also", also)]).chain(version.map(|version| ("version", version))),
     );
     let answer = client::write(client, Method::POST, &path, None).await?;
     let access: Access = serde_json::from_value(answer).context("reading the hub's response")?;
