@@ -12,6 +12,7 @@ use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
+use fluvial_base::owner::Owner;
 pub use fluvial_transfer::access::mount_table::{MountLine, mounted_below};
 use fuser::{Config, Filesystem, Session, SessionACL};
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
@@ -57,11 +58,12 @@ pub enum Access {
 
 impl Device {
     /// Mounts a FUSE file system at a directory, and reads the kernel's INIT request. `serve` answers it later.
+    /// With `only_for`, the kernel refuses every other user, including root.
     ///
     /// # Errors
     /// When the directory cannot be mounted on.
-    pub fn mount(directory: &Path, source: &str, access: Access) -> io::Result<Self> {
-        let file = mount_fuse(directory, source, FS_TYPE, access)?;
+    pub fn mount(directory: &Path, source: &str, access: Access, only_for: Option<Owner>) -> io::Result<Self> {
+        let file = mount_fuse(directory, source, FS_TYPE, access, only_for)?;
         let mut init = vec![0; MAX_INIT];
         let length = match nix::unistd::read(&file, &mut init) {
             Ok(length) => length,
@@ -124,19 +126,30 @@ impl Device {
 }
 
 /// Mounts a FUSE file system, and returns its device.
-pub(crate) fn mount_fuse(directory: &Path, source: &str, fs_type: &str, access: Access) -> io::Result<File> {
+pub(crate) fn mount_fuse(
+    directory: &Path,
+    source: &str,
+    fs_type: &str,
+    access: Access,
+    only_for: Option<Owner>,
+) -> io::Result<File> {
     let file = OpenOptions::new().read(true).write(true).open(DEVICE)?;
-    let uid = nix::unistd::getuid();
-    let gid = nix::unistd::getgid();
+    let Owner { uid, gid } = only_for.unwrap_or_else(own_user);
+    let others = if only_for.is_some() { "" } else { ",allow_other" };
     let permissions = if access == Access::WriteForAll { "" } else { ",default_permissions" };
     let options = format!(
-        "fd={},rootmode=40755,user_id={uid},group_id={gid},allow_other{permissions},max_read={MAX_READ_BYTES}",
+        "fd={},rootmode=40755,user_id={uid},group_id={gid}{others}{permissions},max_read={MAX_READ_BYTES}",
         file.as_raw_fd()
     );
     let read_only = if access == Access::Read { MsFlags::MS_RDONLY } else { MsFlags::empty() };
     let flags = read_only | MsFlags::MS_NODEV | MsFlags::MS_NOSUID | MsFlags::MS_NOATIME;
     mount(Some(source), directory, Some(fs_type), flags, Some(options.as_str()))?;
     Ok(file)
+}
+
+/// The user and group of this process.
+pub fn own_user() -> Owner {
+    Owner { uid: nix::unistd::getuid().as_raw(), gid: nix::unistd::getgid().as_raw() }
 }
 
 /// Checks that this process and its children may mount.

@@ -281,7 +281,7 @@ impl DatasetFs {
             distrusted: Mutex::default(),
             inherited: Mutex::new(kernel.found.files.iter().map(|(handle, open)| (open.request, *handle)).collect()),
         };
-        let owner = Owner { uid: nix::unistd::getuid().as_raw(), gid: nix::unistd::getgid().as_raw() };
+        let owner = crate::device::own_user();
         let fs_group = volume.and_then(|volume| volume.fs_group);
         let fs = Self { shared: Arc::new(shared), requests, runtime, owner, fs_group, refused: Mutex::default() };
         fs.inherit(&kernel.found);

@@ -20,7 +20,7 @@ pub fn place(directory: &Path, source: &str) -> io::Result<()> {
     std::fs::create_dir_all(directory)?;
     if directory.read_dir()?.next().is_none() {
         // Close the FUSE device immediately, so that every call on the placeholder fails with ENOTCONN.
-        drop(device::mount_fuse(directory, source, PLACEHOLDER_TYPE, Access::Read)?);
+        drop(device::mount_fuse(directory, source, PLACEHOLDER_TYPE, Access::Read, None)?);
     }
     Ok(())
 }

@@ -193,6 +193,7 @@ pub fn run(socket: PathBuf, mount: String) -> BoxFuture<'static, Result<(), Proc
             locates,
             opens_objects,
             volume,
+            only_for,
         } = message
         else {
             return Err(ProcessError::NoWelcome);
@@ -213,7 +214,7 @@ pub fn run(socket: PathBuf, mount: String) -> BoxFuture<'static, Result<(), Proc
             Some(_) => Access::Write,
         };
         // Start the FUSE session: writable if the agent announced write targets, and read-only otherwise.
-        let params = MountParams { directory: directory.clone(), source, access, has_placeholder };
+        let params = MountParams { directory: directory.clone(), source, access, only_for, has_placeholder };
         let has_inherited_names = file.is_some();
         let inherited = file.map(|file| InheritedDevice { file, init });
         let started = if let Some((staging, count)) = targets {
@@ -262,8 +263,7 @@ pub fn run(socket: PathBuf, mount: String) -> BoxFuture<'static, Result<(), Proc
         };
         fluvial_runtime::spawn_blocking(move || device::raise_read_ahead(&directory));
         let outcome = process.serve(connection, end, mount_lock).await;
-        // Does not block: the session has already ended.
-        let _ = serving.join();
+        let _ = serving.join(); // Does not block: the session has already ended.
         outcome
     }
     .boxed()
@@ -304,6 +304,7 @@ struct MountParams {
     directory: PathBuf,
     source: String,
     access: Access,
+    only_for: Option<fluvial_base::owner::Owner>,
     has_placeholder: bool,
 }
 
@@ -393,7 +394,7 @@ fn begin_session<F: Filesystem>(
             if at.has_placeholder {
                 placeholder::place(&at.directory, &at.source)?;
             }
-            Device::mount(&at.directory, &at.source, at.access)?
+            Device::mount(&at.directory, &at.source, at.access, at.only_for)?
         }
     };
     let session = serve(&device).and_then(|(fs, served)| Ok((device.serve(fs)?, served)));

@@ -18,6 +18,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use fluvial_base::cache::FailedRead;
 use fluvial_base::causes::chain;
 use fluvial_base::manifest::{RelativePath, Root};
+use fluvial_base::owner::Owner;
 use fluvial_base::poison::Locked as _;
 use fluvial_base::usage::Consumer;
 use fluvial_engine::{Contents, Engine, EngineError, OpenFile};
@@ -75,6 +76,8 @@ pub struct Slot {
     pub blocks: PathBuf,
     /// Whether the mount has a [placeholder](crate::placeholder) beneath it.
     pub has_placeholder: bool,
+    /// The only user whom the kernel lets in, if it does not let in all.
+    pub only_for: Option<Owner>,
     consumer: Option<Box<Consumer>>,
     volume: Option<PodVolume>,
     /// The versions served so far; the last is current. Empty for a writable mount.
@@ -156,6 +159,7 @@ impl Slot {
             source,
             blocks,
             has_placeholder,
+            only_for: None,
             consumer: None,
             volume: None,
             versions: watch::Sender::new(versions),
@@ -173,10 +177,10 @@ impl Slot {
         Self { consumer: Some(Box::new(consumer)), ..self }
     }
 
-    /// Makes the mount a volume of pods, if `volume` is set.
+    /// Makes the mount a volume of pods if `volume` is set, and one user's if `only_for` is.
     #[must_use]
-    pub fn for_pods(self, volume: Option<PodVolume>) -> Self {
-        Self { volume, ..self }
+    pub fn used_by(self, volume: Option<PodVolume>, only_for: Option<Owner>) -> Self {
+        Self { only_for, volume, ..self }
     }
 
     /// Whether the mount process needs network access, because it writes to a bucket.
@@ -476,6 +480,7 @@ impl Connection {
             locates: true,
             opens_objects: true,
             volume: slot.volume,
+            only_for: slot.only_for,
             targets: slot.writes.as_ref().map(|writes| (writes.staging.clone(), targets.len())),
             for_all: slot.writes.as_ref().is_some_and(|writes| writes.for_all),
         };

@@ -11,6 +11,7 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::path::PathBuf;
 
 use fluvial_base::manifest::{RelativePath, Root};
+use fluvial_base::owner::Owner;
 use fluvial_base::usage::Consumer;
 use fluvial_engine::CachedFile;
 use serde::de::DeserializeOwned;
@@ -219,6 +220,9 @@ pub enum FromAgent {
         /// Set if pods use the mount.
         #[serde(default)]
         volume: Option<PodVolume>,
+        /// The only user whom the kernel lets in, if it does not let in all.
+        #[serde(default)]
+        only_for: Option<Owner>,
     },
     /// The write targets or their credentials changed. This many `WriteTarget` messages follow.
     #[serde(rename = "Homes")]

@@ -19,6 +19,7 @@ use std::time::Duration;
 use fluvial_engine::Engine;
 use fluvial_model::backoff::Backoff;
 use fluvial_model::manifest::Root;
+use fluvial_model::owner::Owner;
 use fluvial_model::poison::Locked as _;
 use fluvial_model::protocol::desired::{DatasetKey, JOB_MOUNTS};
 use fluvial_model::usage::Consumer;
@@ -73,6 +74,8 @@ pub struct DesiredMount {
     pub consumer: Consumer,
     /// Set if the mount is a volume for pods.
     pub volume: Option<PodVolume>,
+    /// The only user whom the kernel lets in, if it does not let in all.
+    pub only_for: Option<Owner>,
 }
 
 /// A mount's status, for reports.
@@ -317,14 +320,15 @@ impl Mounts {
 
         // Register the new mount, and start a task that supervises its process.
         let blocks = self.shared.data_dir.join("blocks");
-        let DesiredMount { id, uid, source, directory, content, has_placeholder, consumer, volume } = desired.clone();
+        let DesiredMount { id, uid, source, directory, content, has_placeholder, consumer, volume, only_for } =
+            desired.clone();
         if has_placeholder {
             self.placeholders().insert(id.clone(), (directory.clone(), source.clone()));
         }
         let slot = Arc::new(
             Slot::new(id, uid, directory, source, blocks, content, has_placeholder)
                 .counted_for(consumer)
-                .for_pods(volume),
+                .used_by(volume, only_for),
         );
         let (sender, state) = watch::channel(MountState::default());
         let cancel = CancellationToken::new();

@@ -139,6 +139,7 @@ pub fn write_targets(
             protected: protected_paths.collect(),
             confined: !location.selection.folder_access.is_unrestricted(),
             owner: None,
+            top_mode: None,
             hold: None,
         })
     };

@@ -278,6 +278,12 @@ pub struct MountWork {
     /// The owner of the entries that have none of their own, unless it is the agent's user.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub owner: Option<Owner>,
+    /// Who may enter a mount without an `owner`, unless it is the agent's user.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub caller: Option<Owner>,
+    /// Whether every user of the machine may enter.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub allow_other: bool,
     /// The features that the cache of this version needs. An agent without them keeps the mount as it is.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub cache_features: Vec<String>,

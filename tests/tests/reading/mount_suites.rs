@@ -22,7 +22,7 @@ fn with_mount(kind: HomeKind, check: impl FnOnce(&Path, &Path)) {
     let minio = (kind == HomeKind::Bucket).then(Minio::start);
     let up = Up::start(1, &["a"]);
     writable_dataset(&up.api, kind, "ReadWriteMany", up.folder(), minio.as_ref());
-    let mount = Mounted::new(&up.api, "set", up.folder().join("mount"));
+    let mount = Mounted::with(&up.api, "set", up.folder().join("mount"), &["--allow-other"]);
     check(&mount.directory, up.folder());
     mount.end(&up.api);
 }

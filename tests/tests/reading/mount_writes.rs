@@ -555,12 +555,40 @@ fn a_writable_mount_enforces_modes() {
         let minio = server(kind);
         let up = Up::start(1, &["a"]);
         writable_dataset(&up.api, kind, "ReadWriteMany", up.folder(), minio.as_ref());
-        let mount = Mounted::new(&up.api, "set", up.folder().join("mount"));
+        let mount = Mounted::with(&up.api, "set", up.folder().join("mount"), &["--allow-other"]);
         for (mode, expected) in [(0o600, [false, false]), (0o644, [true, false]), (0o666, [true, true])] {
             fs::set_permissions(mount.directory.join("first"), Permissions::from_mode(mode)).unwrap();
             let allowed = ["cat first", "echo x >> first"].map(|script| nobody_may(&mount.directory, script));
             assert_eq!(allowed, expected, "{kind:?}, mode {mode:o}");
         }
+        mount.end(&up.api);
+    }
+}
+
+// Promise: mounts/private
+#[test]
+fn only_the_caller_or_the_owner_enters_a_mount() {
+    let minio = server(HomeKind::Bucket);
+    let up = Up::start(1, &["a"]);
+    writable_dataset(&up.api, HomeKind::Bucket, "ReadWriteMany", up.folder(), minio.as_ref());
+    let (own, foreign) = (format!("--owner={NOBODY}:{NOBODY}"), "--owner=4242:4242");
+    for (arguments, may_enter) in [
+        (&[][..], false),
+        (&["--read-only"], false),
+        (&["--read-only", "--allow-other"], true),
+        (&["--read-only", foreign], false),
+        (&["--read-only", &own], true),
+        (&[foreign], false),
+        (&[&own], true),
+    ] {
+        let mount = Mounted::with(&up.api, "set", up.folder().join("mount"), arguments);
+        assert_eq!(fs::read(mount.directory.join("first")).unwrap(), b"first", "{arguments:?}");
+        // The program fails to start if it cannot enter its directory.
+        let top = File::open(&mount.directory).unwrap();
+        let mut cat = Command::new("cat");
+        cat.arg("first").current_dir(format!("/proc/self/fd/{}", top.as_raw_fd())).uid(NOBODY).gid(NOBODY);
+        assert_eq!(cat.output().is_ok_and(|output| output.status.success()), may_enter, "{arguments:?}");
+        drop(top);
         mount.end(&up.api);
     }
 }

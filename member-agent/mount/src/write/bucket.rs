@@ -35,6 +35,8 @@ pub struct Settings {
     pub path: RelativePath,
     /// The owner that all entries show, since buckets store none.
     pub owner: Owner,
+    /// The mode that the top directory shows, unless it is the default.
+    pub top_mode: Option<u32>,
     /// Where the mount stages files.
     pub staging: Staging,
     /// The agent's cache, from which unchanged objects are read instead of from the bucket.

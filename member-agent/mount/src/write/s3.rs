@@ -190,7 +190,8 @@ impl S3Target {
             Entry::File(file) => (Kind::File, file.size, file.mode, system_time(file.mtime_ns)),
             Entry::Directory { mode } => {
                 let times = self.times.locked();
-                (Kind::Directory, 0, *mode, times.changed.get(&found.path).copied().unwrap_or(times.otherwise))
+                let mode = self.bucket.settings.top_mode.filter(|_| found.path.is_root()).unwrap_or(*mode);
+                (Kind::Directory, 0, mode, times.changed.get(&found.path).copied().unwrap_or(times.otherwise))
             }
             Entry::Symlink { target } => (Kind::Link, target.len() as u64, LINK_MODE, self.since),
         };

@@ -55,6 +55,9 @@ pub struct WriteTargetSpec {
     /// For a bucket: the owner that its entries show. By default it is the user of the mount process.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub owner: Option<Owner>,
+    /// For a bucket: the mode that its top directory shows, unless it is the default.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub top_mode: Option<u32>,
     /// The id of a requested [pause of writes](crate::write::gate), if any. It is sent with the targets so that both
     /// change together.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -276,11 +279,10 @@ impl Opener {
                 bucket.clone()
             }
             _ => {
-                let process_owner =
-                    Owner { uid: nix::unistd::geteuid().as_raw(), gid: nix::unistd::getegid().as_raw() };
+                let owner = spec.owner.unwrap_or_else(device::own_user);
                 let staging = self.staging.clone();
                 let cache = self.cache.clone();
-                let settings = Settings { index, path, owner: spec.owner.unwrap_or(process_owner), staging, cache };
+                let settings = Settings { index, path, owner, top_mode: spec.top_mode, staging, cache };
                 Arc::new(S3Target::open(&location, settings, Handle::current())?)
             }
         };

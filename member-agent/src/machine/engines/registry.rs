@@ -47,6 +47,7 @@ impl Serving {
             protected: Vec::new(),
             confined: false,
             owner: None,
+            top_mode: None,
             hold: None,
         }
     }

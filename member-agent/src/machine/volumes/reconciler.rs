@@ -156,6 +156,7 @@ impl VolumeReconciler {
             directory: self.volume.directory.clone(),
             content: content.clone(),
             has_placeholder: false,
+            only_for: None,
             consumer: Consumer::new(dataset, ""),
             volume: Some(PodVolume { fs_group: self.volume.fs_group }),
         });

@@ -19,7 +19,7 @@ use fluvial_mount::machine;
 use fluvial_mount::placeholder::is_placeholder;
 use http::Method;
 use kube::Client;
-use nix::unistd::{AccessFlags, Group, Uid, User, access};
+use nix::unistd::{AccessFlags, Gid, Group, Uid, User, access};
 
 use crate::args::{Namespace, duration};
 use crate::client::{self, JSON, MERGE_PATCH};
@@ -55,9 +55,12 @@ pub struct Mount {
     /// Mount read-only even if the dataset is writable.
     #[arg(long)]
     read_only: bool,
-    /// Who owns the files, by name or id. In writable folders, they keep their own owners. Default: the agent's user.
+    /// Who may enter and owns the files, by name or id. In writable folders, they keep their own owners.
     #[arg(long, value_name = "USER[:GROUP]", value_parser = owner)]
     owner: Option<Owner>,
+    /// Let every user of the machine enter. Default: only you, or the --owner.
+    #[arg(long)]
+    allow_other: bool,
     #[command(flatten)]
     namespace: Namespace,
     /// Return once it is mounted. Otherwise the command waits, and unmounts on SIGINT or SIGTERM.
@@ -128,7 +131,8 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Mount) -> Result
         }
     };
     // The directory can be checked only if the mount will be on this machine.
-    if clusters_here.contains(&cluster) && arguments.node.is_none() {
+    let is_here = clusters_here.contains(&cluster) && arguments.node.is_none();
+    if is_here {
         check_directory(&directory)?;
     }
     if let Some(problem) = scan_problem(&client, &namespace, dataset).await
@@ -146,6 +150,8 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Mount) -> Result
         node: arguments.node.unwrap_or_default(),
         read_only: arguments.read_only || version.is_some(),
         owner: arguments.owner,
+        caller: is_here.then(|| Owner { uid: Uid::current().as_raw(), gid: Gid::current().as_raw() }),
+        allow_other: arguments.allow_other,
     };
     let name = mount_name(&spec);
     let is_forced_read_only = match create(&client, &namespace, &name, &spec).await {
@@ -434,7 +440,9 @@ async fn create(client: &Client, namespace: &str, name: &str, spec: &DatasetMoun
     if let Some(existing) = objects::get::<DatasetMount>(client, namespace, name).await? {
         // This annotation marks the mount of a guest, who may only mount a shared dataset read-only.
         let is_guest_mount = existing.metadata.annotations.contains_key("fluvial.io/mounted-by");
-        let spec = DatasetMountSpec { read_only: spec.read_only || is_guest_mount, ..spec.clone() };
+        // A mount that names no caller is that of the agent's user, who is root.
+        let caller = spec.caller.filter(|caller| caller.uid != 0 || existing.spec.caller.is_some());
+        let spec = DatasetMountSpec { read_only: spec.read_only || is_guest_mount, caller, ..spec.clone() };
         if existing.spec == spec && existing.metadata.deletion_timestamp.is_none() {
             return Ok(());
         }

@@ -48,6 +48,7 @@ impl MountTasks {
                     let staging = self.mounts.staging(&work.mount);
                     mount_state = Some(self.mounts.set_desired(&DesiredMount {
                         volume: None,
+                        only_for: super::mount::only_user(work),
                         id: work.mount.clone(),
                         uid: uid.clone(),
                         source: source.clone(),

@@ -2,6 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
+use fluvial_model::manifest::DIRECTORY_MODE;
+use fluvial_model::owner::Owner;
 use fluvial_model::protocol::desired::{JOB_MOUNTS, MountWork};
 use fluvial_model::protocol::report::{MountReport, Problem, Report};
 use fluvial_model::reason::Reason;
@@ -26,6 +28,24 @@ pub(crate) fn check_privileges(work: &MountWork) -> Result<(), WorkError> {
         let message = format!("{context}{error}");
         WorkError::Problem(Problem { reason: Reason::CannotMount, message, retrying: false })
     })
+}
+
+/// The one user who may enter a mount, or `None` if all may. Nobody but the job can reach a job's mount.
+pub(super) fn only_user(work: &MountWork) -> Option<Owner> {
+    let is_private = !work.allow_other && !Path::new(&work.directory).starts_with(JOB_MOUNTS);
+    is_private.then(|| work.owner.or(work.caller).unwrap_or_else(device::own_user))
+}
+
+/// The mode that closes a mount's top directory to all but the mount's `owner`, if that user owns the directory. It
+/// takes the place of the kernel's check of the user, which would also refuse the root who has mounted for the owner.
+fn closed_top_mode(work: &MountWork) -> Option<u32> {
+    let shows_owner = match &work.write_targets[..] {
+        [] => true,
+        [only] => only.path.is_empty() && !only.uri.is_folder(),
+        _ => false,
+    };
+    (shows_owner && work.owner.is_some() && only_user(work).is_some())
+        .then(|| work.top_mode.unwrap_or(DIRECTORY_MODE) & !0o077)
 }
 
 /// Why the user who created the mount may not use its directory, or `None` if the user may.
@@ -80,6 +100,7 @@ impl MountTasks {
         check_privileges(work)?;
         let directory = self.mount_point(work).await?;
         self.restore_placeholder(id, work).await?;
+        let closed_top_mode = closed_top_mode(work);
         // A read-only mount shows one version of the dataset. A writable mount works directly on the sources.
         let content = if work.write_targets.is_empty() {
             let root = work.root.parse()?;
@@ -93,7 +114,7 @@ impl MountTasks {
                 Some(MountContent::Version(shown)) if work.pinned && shown.root == root => MountContent::Version(shown),
                 _ => MountContent::Version(ShownVersion {
                     root,
-                    top_mode: if is_for_job { None } else { work.top_mode },
+                    top_mode: if is_for_job { None } else { closed_top_mode.or(work.top_mode) },
                     owner: work.owner,
                 }),
             }
@@ -102,6 +123,7 @@ impl MountTasks {
             for target in &mut targets {
                 target.hold = work.hold.clone();
                 target.owner = work.owner;
+                target.top_mode = closed_top_mode;
             }
             // The job's unprivileged user must be able to use the mount. A folder's own permissions decide that, but a
             // bucket has none, so its mount is opened to all users.
@@ -112,6 +134,7 @@ impl MountTasks {
         // Hand the mount to its supervisor, and publish every change of its state.
         let desired_mount = DesiredMount {
             volume: None,
+            only_for: only_user(work).filter(|_| closed_top_mode.is_none()),
             id: work.mount.clone(),
             uid: work.dataset.uid.clone(),
             source: mounts::source(&work.dataset, &work.mount),

@@ -43,6 +43,12 @@ pub struct DatasetMountSpec {
     /// agent's. Files in writable folders keep their own owners.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub owner: Option<Owner>,
+    /// The user and group who alone may enter a mount that has no `owner`. Defaults to the agent's.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub caller: Option<Owner>,
+    /// Let every user of the machine enter the mount, as far as the modes of its files allow.
+    #[serde(rename = "allowOther", skip_serializing_if = "std::ops::Not::not")]
+    pub allow_other: bool,
 }
 
 /// The phase of a mount.

@@ -489,6 +489,7 @@ class Dataset(Resource, Steps):
         node: str | None = None,
         read_only: bool = False,
         owner: tuple[int, int] | None = None,
+        allow_other: bool = False,
         timeout: float = 120,
     ) -> Mount:
         """Shows the dataset as a directory until the mount is deleted. The agent needs root for this.
@@ -499,6 +500,7 @@ class Dataset(Resource, Steps):
             node: A node of `cluster`. Default: the machine of its agent.
             read_only: Mount read-only even if the dataset is writable.
             owner: The user and group ids that own the files. Files in writable folders keep their own owners.
+            allow_other: Let every user of the machine enter. Default: only you, or the `owner`.
             timeout: Seconds to wait.
 
         """
@@ -509,13 +511,15 @@ class Dataset(Resource, Steps):
         self._flush_own_writes()
         ids = owner and {"uid": owner[0], "gid": owner[1]}
         for mount in [] if cluster else self._local_mounts():
-            if (mount.path, mount.spec.get("readOnly", False), mount.spec.get("owner")) == (path, read_only, ids):
+            flags = (mount.spec.get("readOnly", False), mount.spec.get("allowOther", False))
+            if (mount.path, mount.spec.get("owner"), flags) == (path, ids, (read_only, allow_other)):
                 return mount
         if not cluster and os.path.exists(path) and any(path.iterdir()):
             raise FileExistsError(f"{path} is not empty, and a mount would hide its files")
         member = name_of(cluster) if cluster else self._best_local_cluster()
         spec = {"dataset": self.name, "cluster": member, "directory": str(path), "readOnly": read_only}
-        spec |= compact(version=self._ref(), node=node, owner=ids)
+        caller = None if node or os.getuid() == 0 else {"uid": os.getuid(), "gid": os.getgid()}
+        spec |= compact(version=self._ref(), node=node, owner=ids, caller=caller, allowOther=allow_other or None)
         manifest = kinds.MOUNT.manifest(self.namespace, None, spec, generateName=f"{self.name[:50]}-")
         try:
             mount = Mount._create(self._hub, kinds.MOUNT, manifest, wait=timeout)
@@ -523,7 +527,9 @@ class Dataset(Resource, Steps):
             if read_only:
                 raise
             # A user with whom the dataset is only shared may not write to it, so try again read-only.
-            return self.mount(path, cluster=member, node=node, read_only=True, owner=owner, timeout=timeout)
+            return self.mount(
+                path, cluster=member, node=node, read_only=True, owner=owner, allow_other=allow_other, timeout=timeout
+            )
         expire_views()
         return mount
 
