@@ -102,13 +102,14 @@ async fn open_parts(
 ) -> Result<(Parts, MachineSockets), StartError> {
     let thread_config = config.clone();
     let nodes = senders.sharing.subscribe();
-    let opened = fluvial_runtime::spawn_blocking(move || disk::open(thread_config, nodes))
-        .await
-        .map_err(|_| StartError::Ending)??;
-
     let uplink_state = senders.state.subscribe();
     let is_refused = move || matches!(*uplink_state.borrow(), UplinkState::Revoked { .. });
     let link = HubLink::new(senders.channel.subscribe(), is_refused);
+    let thread_link = link.clone();
+    let opened = fluvial_runtime::spawn_blocking(move || disk::open(thread_config, nodes, thread_link))
+        .await
+        .map_err(|_| StartError::Ending)??;
+
     let cancel = CancellationToken::new();
     let (machine, sockets) = MachineParts::open(&config, &opened, engines, link.clone(), &cancel)?;
     let kubernetes = match &config.kubernetes {

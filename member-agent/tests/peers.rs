@@ -78,6 +78,7 @@ impl Machine {
             }],
             node: NodeUsage { node: self.name.clone(), ..NodeUsage::default() },
             blocks: self.bed.blocks.clone(),
+            checker: fluvial_transfer::ranges::RangeChecker::new(&self.bed.blocks, None),
             peers,
             in_flight: InFlight::default(),
             check_interval: fluvial_engine::CHECK_INTERVAL,

@@ -18,6 +18,7 @@ mod settings;
 mod status;
 mod support;
 mod template;
+pub mod tenant;
 #[cfg(test)]
 mod tests;
 mod topology;
@@ -25,7 +26,7 @@ mod vineyard;
 mod work;
 
 pub use self::definition::{Access, Definition, Sources, Usage};
-pub use self::plan::{Component, MASTER_READY, Node, PORTS, Plan, Probe};
+pub use self::plan::{Component, MASTER_READY, Node, PORT_RANGE, PORTS, Plan, Probe};
 use self::runtime::PROPRIETARY;
 pub use self::runtime::{CONDITION, ENGINES, NATIVE, Runtime, definition, holds_objects};
 pub use self::runtime_status::runtime_status;

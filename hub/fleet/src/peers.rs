@@ -343,7 +343,11 @@ impl Peers {
         let is_read = matches!(
             ask.question,
             Some(
-                Question::ReadFile(_) | Question::DescribeEndpoint(_) | Question::JoinSplice(_) | Question::Inspect(_)
+                Question::ReadFile(_)
+                    | Question::DescribeEndpoint(_)
+                    | Question::JoinSplice(_)
+                    | Question::Inspect(_)
+                    | Question::RangeHashes(_)
             )
         );
         let concurrency = if is_read { hubs.len() } else { 1 };

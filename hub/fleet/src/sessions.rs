@@ -17,6 +17,7 @@ mod event_loop;
 mod feed;
 mod grpc_status;
 pub mod hubs;
+mod range_hashes;
 mod rates;
 mod reports;
 mod second_agent;
@@ -248,6 +249,15 @@ impl AgentService for Sessions {
         let missing = self.context.blocks.incomplete(block_hashes(&request.get_ref().hashes)?).await?;
         let hashes = missing.iter().map(|hash| Bytes::copy_from_slice(hash.as_bytes())).collect();
         Ok(Response::new(v1::BlockNames { hashes }))
+    }
+
+    async fn find_range_hashes(
+        &self,
+        request: Request<v1::RangeHashesRequest>,
+    ) -> Result<Response<v1::RangeHashes>, Status> {
+        let cluster = caller(&request)?;
+        let hashes = range_hashes::find(&self.context, &cluster, request.into_inner()).await?;
+        Ok(Response::new(v1::RangeHashes { hashes }))
     }
 
     /// Registers a member cluster's Dataset with the hub, and returns the name that it has there.

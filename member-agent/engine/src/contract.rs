@@ -95,6 +95,7 @@ impl Bed {
             sources: vec![OpenMount { path: RelativePath::root(), backend: Location::new(uri).open().expect(WORKS) }],
             aliases: Vec::new(),
             sources_may_change: false,
+            reads_copy: false,
             fallbacks: Vec::new(),
             paths: Vec::new(),
             pinned: false,

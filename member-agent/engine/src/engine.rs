@@ -34,6 +34,8 @@ pub struct CacheRequest {
     /// Whether files at the sources may change even though the version has digests. The digests do not protect readers
     /// then, because a digest is checked only once the whole file has been fetched.
     pub sources_may_change: bool,
+    /// Whether the sources are a copy. No range of a copy is served before it has been checked.
+    pub reads_copy: bool,
     /// Where files with digests are read if `sources` fail or do not answer, in order of preference.
     pub fallbacks: Vec<Fallback>,
     /// The files and directories to cache. If empty, the whole version is cached.
@@ -52,6 +54,8 @@ pub struct Fallback {
     pub sources: Vec<OpenMount>,
     /// Whether files at these sources may change; see [`CacheRequest::sources_may_change`].
     pub may_change: bool,
+    /// Whether these sources are a copy; see [`CacheRequest::reads_copy`].
+    pub is_copy: bool,
 }
 
 /// Which files of a prepared version to prefetch.
@@ -122,6 +126,10 @@ pub trait Filling: Send + Sync {
     /// If the fetch fails, or the finished file does not match the version. After [`EngineError::TierFailed`] this
     /// handle is unusable, and the reader must reopen the file.
     async fn fill(&self, offset: u64, length: u64) -> Result<(), EngineError>;
+
+    /// Like [`Filling::fill`], for a caller that reads the whole file and checks its digest. The range is checked only
+    /// if that does not take the rest of the file.
+    async fn fill_for_download(&self, offset: u64, length: u64) -> Result<(), EngineError>;
 
     /// Whether the whole file is cached and verified.
     fn is_complete(&self) -> bool;

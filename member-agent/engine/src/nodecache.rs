@@ -57,6 +57,7 @@ use fluvial_base::cache::{CacheReport, NodeUsage};
 use fluvial_base::manifest::{RelativePath, Root};
 use fluvial_macros::dyn_async;
 use fluvial_transfer::BlockStore;
+use fluvial_transfer::ranges::RangeChecker;
 use quick_cache::sync::Cache;
 use tokio::sync::{Semaphore, watch};
 
@@ -120,6 +121,8 @@ pub struct NodeCacheConfig {
     pub node: NodeUsage,
     /// The store of manifest blocks.
     pub blocks: BlockStore,
+    /// Checks the ranges of files that are not complete.
+    pub checker: RangeChecker,
     /// The other nodes of the cluster, if caches are shared.
     pub peers: Option<Arc<dyn Peers>>,
     /// Limits on data buffered in memory.
@@ -137,7 +140,7 @@ pub struct NodeCache {
 impl NodeCache {
     /// Opens the cache, keeping complete files and removing orphaned ones. Blocks while it checks every file.
     pub fn open(config: NodeCacheConfig) -> Result<Self, EngineError> {
-        let NodeCacheConfig { index, tiers, node, blocks, peers, in_flight, check_interval } = config;
+        let NodeCacheConfig { index, tiers, node, blocks, checker, peers, in_flight, check_interval } = config;
         // There must be enough permits for one range of the maximum size.
         let parts = in_flight.parts.max(u32::try_from(RANGE_BYTES / PART_BYTES).unwrap_or(u32::MAX));
         // Prefetches that follow the access order may use at most a quarter of the permits.
@@ -145,6 +148,7 @@ impl NodeCache {
         let store = Store::open(&index, tiers)?;
         let fetch = FetchContext {
             store: store.clone(),
+            checker,
             ranges: Arc::new(Semaphore::new(parts as usize)),
             parts,
             peers,

@@ -164,6 +164,22 @@ pub fn fork_init() -> io::Result<(Pid, UnixStream)> {
     }
 }
 
+/// Brings up the loopback interface of this thread's network namespace.
+///
+/// # Errors
+/// Without `CAP_NET_ADMIN`.
+pub fn start_loopback() -> io::Result<()> {
+    let socket = std::net::UdpSocket::bind((std::net::Ipv4Addr::UNSPECIFIED, 0))?;
+    let mut ifr_name = [0; libc::IFNAMSIZ];
+    ifr_name[..2].copy_from_slice(&[b'l' as libc::c_char, b'o' as libc::c_char]);
+    let ifr_ifru = libc::__c_anonymous_ifr_ifru { ifru_flags: libc::IFF_UP as libc::c_short };
+    // SAFETY: the request has the layout that this call reads, and outlives it.
+    Errno::result(unsafe {
+        libc::ioctl(socket.as_raw_fd(), libc::SIOCSIFFLAGS as _, &libc::ifreq { ifr_name, ifr_ifru })
+    })?;
+    Ok(())
+}
+
 /// Drops all Linux capabilities except `kept` for the programs that this thread starts, even if they run as root.
 ///
 /// # Errors

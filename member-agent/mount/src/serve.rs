@@ -76,8 +76,7 @@ pub struct Slot {
     pub blocks: PathBuf,
     /// Whether the mount has a [placeholder](crate::placeholder) beneath it.
     pub has_placeholder: bool,
-    /// The only user whom the kernel lets in, if it does not let in all.
-    pub only_for: Option<Owner>,
+    only_for: Option<Owner>,
     consumer: Option<Box<Consumer>>,
     volume: Option<PodVolume>,
     /// The versions served so far; the last is current. Empty for a writable mount.
@@ -171,16 +170,11 @@ impl Slot {
         }
     }
 
-    /// Makes the mount count its reads as usage by `consumer`.
+    /// Makes the mount count its reads as usage by `consumer`. It is a volume of pods if `volume` is set, and the kernel
+    /// lets in only one user if `only_for` is.
     #[must_use]
-    pub fn counted_for(self, consumer: Consumer) -> Self {
-        Self { consumer: Some(Box::new(consumer)), ..self }
-    }
-
-    /// Makes the mount a volume of pods if `volume` is set, and one user's if `only_for` is.
-    #[must_use]
-    pub fn used_by(self, volume: Option<PodVolume>, only_for: Option<Owner>) -> Self {
-        Self { only_for, volume, ..self }
+    pub fn used_by(self, consumer: Consumer, volume: Option<PodVolume>, only_for: Option<Owner>) -> Self {
+        Self { only_for, consumer: Some(Box::new(consumer)), volume, ..self }
     }
 
     /// Whether the mount process needs network access, because it writes to a bucket.

@@ -326,9 +326,7 @@ impl Mounts {
             self.placeholders().insert(id.clone(), (directory.clone(), source.clone()));
         }
         let slot = Arc::new(
-            Slot::new(id, uid, directory, source, blocks, content, has_placeholder)
-                .counted_for(consumer)
-                .used_by(volume, only_for),
+            Slot::new(id, uid, directory, source, blocks, content, has_placeholder).used_by(consumer, volume, only_for),
         );
         let (sender, state) = watch::channel(MountState::default());
         let cancel = CancellationToken::new();

@@ -11,6 +11,7 @@ mod file_view;
 mod job_spec;
 mod links;
 pub mod log;
+mod network;
 mod supervise;
 
 use std::fs::{self, File};

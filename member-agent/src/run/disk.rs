@@ -8,6 +8,7 @@ use fluvial_certs::{Reloadable, TrustDomain};
 use fluvial_engine::{NodeCache, NodeCacheConfig, Peers};
 use fluvial_model::caching::peer_cache::Node;
 use fluvial_model::kinds::NodeUsage;
+use fluvial_transfer::ranges::RangeChecker;
 use fluvial_transfer::records::checked_database::is_damage;
 use fluvial_transfer::{BlockStore, Journal, TransferError};
 use tokio::sync::watch;
@@ -18,6 +19,7 @@ use crate::machine::platform::host;
 use crate::network::denied::Denials;
 use crate::network::dial::Dialler;
 use crate::peers::peer_cache::Sharing;
+use crate::state::blocks::HubLink;
 use crate::state::identity::{AgentFile, DataDir};
 use crate::state::ledger::{self, Ledger, SecretStorage};
 use crate::state::workers::Workers;
@@ -37,6 +39,7 @@ pub(super) struct Opened {
     pub dialler: Dialler,
     pub ledger: Ledger,
     pub blocks: BlockStore,
+    pub checker: RangeChecker,
     pub journal: Journal,
     pub node: NodeUsage,
     pub cache: Arc<NodeCache>,
@@ -46,7 +49,11 @@ pub(super) struct Opened {
 
 /// Opens the agent's identity, ledger, block store, journal and cache from its data directory. `sharing` provides the
 /// list of the cluster's nodes.
-pub(super) fn open(config: AgentConfig, sharing: watch::Receiver<Vec<Node>>) -> Result<Opened, StartError> {
+pub(super) fn open(
+    config: AgentConfig,
+    sharing: watch::Receiver<Vec<Node>>,
+    link: HubLink,
+) -> Result<Opened, StartError> {
     let check_interval = config.cache_check_interval.unwrap_or(fluvial_engine::CHECK_INTERVAL);
     let AgentConfig { data_dir, hubs, memory, tiers, without_cache, node_name, labels, in_pod, kubernetes, .. } =
         config;
@@ -84,11 +91,13 @@ pub(super) fn open(config: AgentConfig, sharing: watch::Receiver<Vec<Node>>) -> 
     let workers = Arc::new(Workers::new(&node.node, sharing));
     let share = Arc::new(Sharing::new(&agent.cluster, &node.node, dialler.clone(), workers.clone()));
     let peers = Some(share.clone() as Arc<dyn Peers>);
+    let checker = RangeChecker::new(&blocks, Some(Arc::new(link)));
     let cache_config = NodeCacheConfig {
         index: data_dir.join("cache.db"),
         tiers,
         node: node.clone(),
         blocks: blocks.clone(),
+        checker: checker.clone(),
         peers,
         in_flight: memory.in_flight(),
         check_interval,
@@ -102,6 +111,7 @@ pub(super) fn open(config: AgentConfig, sharing: watch::Receiver<Vec<Node>>) -> 
         dialler,
         ledger,
         blocks,
+        checker,
         journal,
         node,
         cache,

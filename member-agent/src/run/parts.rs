@@ -264,7 +264,7 @@ impl Parts {
     pub(super) fn files(&self, core: Arc<Core>, dispatcher: Arc<Dispatcher>, endpoint: Option<ReadEndpoint>) -> Files {
         let Stores { link, blocks, meter, .. } = self.machine.stores.clone();
         let requests = Arc::new(Requests::new(core, self.machine.engine.clone()));
-        Files::new(requests, dispatcher, link, blocks, endpoint, meter)
+        Files::new(requests, dispatcher, link, blocks, self.opened.checker.clone(), endpoint, meter)
     }
 
     /// Collects the components that the metrics endpoint reads.

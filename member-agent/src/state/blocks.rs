@@ -12,10 +12,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use fluvial_model::causes::chain;
 use fluvial_model::file_report::Summary;
-use fluvial_model::manifest::{BlockHash, DecodeError, Root, decode};
+use fluvial_model::manifest::{BlockHash, DecodeError, Digest, Root, decode};
+use fluvial_model::protocol::desired::DatasetKey;
 use fluvial_proto::clients::{AgentServiceClient, RequestStream};
-use fluvial_proto::v1::{Block, BlockNames, BlockRequest};
+use fluvial_proto::v1::{Block, BlockNames, BlockRequest, RangeHashes, RangeHashesRequest};
 use fluvial_transfer::kept::BlockFetcher;
+use fluvial_transfer::ranges::OtherAgents;
 use fluvial_transfer::{BlockStore, TransferError};
 use prost::Message as _;
 use tokio::sync::watch;
@@ -30,6 +32,8 @@ const CONCURRENT_CALLS: usize = 4;
 const NAMES_PER_CALL: usize = 1000;
 /// How long one call may take. It allows for 16 MiB over a slow connection.
 const CALL_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long a reader waits for the range hashes of other agents, before it computes them itself.
+const RANGE_HASHES_TIMEOUT: Duration = Duration::from_secs(3);
 const PULL: &str = "pull block";
 
 /// Why manifest blocks could not be transferred.
@@ -394,6 +398,36 @@ pub async fn fetch_with(
     let mut fetched_blocks = download(link, blocks, &more).await?;
     let first_block = fetched_blocks.remove(&hash).ok_or(Error::OtherBytes { block: hash })?;
     Ok((first_block, fetched_blocks.into_values().collect()))
+}
+
+/// The range hashes that this agent has for the file with this digest. Empty if it has none.
+pub(crate) async fn own_range_hashes(blocks: &BlockStore, digest: Bytes) -> Bytes {
+    let store = blocks.range_hashes();
+    fluvial_runtime::spawn_blocking(move || store.to_send(&digest)).await.unwrap_or_default()
+}
+
+/// Asks the hub for the range hashes that other agents have for a file. Empty if none has them, or nobody answers.
+async fn ask_for_range_hashes(link: &HubLink, request: RangeHashesRequest) -> Bytes {
+    let call = link.call("find range hashes", async |mut hub: Client| hub.find_range_hashes(request).await);
+    match tokio::time::timeout(RANGE_HASHES_TIMEOUT, call).await {
+        Ok(Ok(answer)) => answer.into_inner().hashes,
+        Ok(Err(_)) | Err(_) => Bytes::new(),
+    }
+}
+
+/// Answers a node or pod of this cluster with this agent's range hashes, or else with those of other agents.
+pub(crate) async fn range_hashes_for_node(link: &HubLink, blocks: &BlockStore, ask: RangeHashesRequest) -> RangeHashes {
+    let own = own_range_hashes(blocks, ask.digest.clone()).await;
+    RangeHashes { hashes: if own.is_empty() { ask_for_range_hashes(link, ask).await } else { own } }
+}
+
+#[fluvial_macros::dyn_async]
+impl OtherAgents for HubLink {
+    async fn range_hashes(&self, dataset: &DatasetKey, digest: Digest) -> Bytes {
+        let DatasetKey { namespace, name, .. } = dataset.clone();
+        let digest = Bytes::copy_from_slice(digest.as_bytes());
+        ask_for_range_hashes(self, RangeHashesRequest { namespace, dataset: name, digest }).await
+    }
 }
 
 /// Looks up the blocks `names` locally, for a hub that has lost them. Returns an encoded [`Block`] message with up to 1

@@ -69,6 +69,9 @@ pub(super) async fn answer(
         (Some(Question::Inspect(request)), Some(files)) => files.inspections.answer(request).await,
         (Some(Question::SourceCall(call)), Some(files)) => files.writes.answer(call).await,
         (Some(Question::FindBlocks(names)), Some(files)) => Ok(blocks::find(files.blocks(), names).await),
+        (Some(Question::RangeHashes(ask)), Some(files)) => {
+            Ok(blocks::own_range_hashes(&files.blocks(), ask.digest).await)
+        }
         (Some(Question::DescribeEndpoint(_)), Some(files)) => Ok(serde_json::json!(files.endpoint).to_string().into()),
         (Some(Question::DescribeMachine(_)), _) if let Some((inspector, agent)) = &machine => {
             Ok(serde_json::json!(Box::pin(inspector.describe(agent)).await).to_string().into())

@@ -460,6 +460,13 @@ impl AgentService for Service {
         Err(Status::unimplemented("no test registers datasets with this hub"))
     }
 
+    async fn find_range_hashes(
+        &self,
+        _: Request<fluvial_proto::v1::RangeHashesRequest>,
+    ) -> Result<Response<fluvial_proto::v1::RangeHashes>, Status> {
+        Err(Status::unimplemented("this hub has no other agents"))
+    }
+
     async fn report_usage(&self, _: Request<UsageReport>) -> Result<Response<UsageStored>, Status> {
         Err(Status::unimplemented("this hub keeps no usage"))
     }

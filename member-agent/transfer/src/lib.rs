@@ -18,6 +18,7 @@ pub mod hashing;
 pub mod inspect;
 pub mod kept;
 mod open;
+pub mod ranges;
 pub mod records;
 pub mod remove;
 pub mod scan;

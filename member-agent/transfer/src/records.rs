@@ -6,4 +6,5 @@ pub mod database;
 pub mod description;
 pub mod journal;
 pub mod listing;
+pub mod range_hashes;
 pub mod table_formats;

@@ -119,6 +119,11 @@ impl Grants {
         self.any(namespace, |spec| grant_selects(&spec.clusters, spec.cluster_selector.as_ref(), &self.clusters, name))
     }
 
+    /// Whether the namespace's jobs may share the network of this cluster's hosts. Only a grant that says so allows it.
+    pub fn allows_host_network(&self, namespace: &str, cluster: &str) -> bool {
+        self.of(namespace).any(|(_, spec)| spec.host_network.iter().any(|granted| name_matches(granted, cluster)))
+    }
+
     /// Whether the namespace's files may be relayed by hubs with these `labels`, between the two clusters in `ends`.
     ///
     /// They may if a grant would select the hubs as a cluster. Otherwise they may not if an end is granted only by a

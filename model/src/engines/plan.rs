@@ -11,6 +11,8 @@ use crate::manifest::short_hash;
 
 /// The number of consecutive ports that an engine has on each node.
 pub const PORTS: u16 = 8;
+/// The ports of engines: Fluid's range, so that firewall rules carry over.
+pub const PORT_RANGE: std::ops::Range<u16> = 20_000..26_000;
 
 /// The file in the engine's directory that exists while [`Plan::master`] succeeds.
 pub const MASTER_READY: &str = "master.ready";

@@ -305,6 +305,7 @@ fn assign(inputs: &Inputs<'_>, mut status: DataProcessStatus, cluster: String, m
         has_started: false,
         folder_access: Default::default(),
         hidden_folders: Vec::new(),
+        network: Default::default(),
         confined: metadata.trusted() == Some(false),
         versions: volumes::pinned_claims(pod_volumes),
         datasets: pod_volumes.iter().map(|volume| (volume.start.dataset.clone(), volume.start.uid.clone())).collect(),

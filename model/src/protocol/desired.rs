@@ -35,7 +35,7 @@ pub use self::copies::{
 pub use self::fallback::Fallback;
 pub use self::follows::Follows;
 pub use self::pinned::PinnedVersion;
-pub use self::process::{ProcessMount, ProcessWork};
+pub use self::process::{JobNetwork, ProcessMount, ProcessWork};
 pub use self::relayed::{RelayedSource, RelayedSources, SHARED_CONNECTIONS, place_id, write_probe_id};
 pub use self::watch::{WatchTask, WatchWork};
 pub use crate::endpoint::{Endpoint, KeptVersion, WorkerNodes};
@@ -130,6 +130,9 @@ pub struct CacheWork {
     /// or a synced copy.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub sources_may_change: bool,
+    /// Whether the files are read from a copy, whose ranges are checked before they are served.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub reads_copy: bool,
     /// The places to read from if `sources` fail, nearest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub fallbacks: Vec<Fallback>,

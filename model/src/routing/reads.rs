@@ -33,6 +33,9 @@ pub struct DatasetVersion {
     /// Whether a file must still have its recorded modification time to be served. False for copies in Storages, whose
     /// files may have other times.
     pub check_mtime: bool,
+    /// Whether the hub reads the whole file and checks its digest.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_download: bool,
     /// The reader's user name, if the dataset records its readers.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub reader: String,
@@ -45,7 +48,7 @@ impl DatasetVersion {
         let meta = &dataset.metadata;
         let rewrites = rewrites(dataset, root);
         let dataset = DatasetKey { namespace: meta.namespace.clone(), name: meta.name.clone(), uid: meta.uid.clone() };
-        Self { dataset, root, rewrites, check_mtime: source.root.is_none(), reader: String::new() }
+        Self { dataset, root, rewrites, check_mtime: source.root.is_none(), is_download: false, reader: String::new() }
     }
 
     /// Records the reading user's name, if the dataset records its readers.

@@ -2,10 +2,14 @@
 //! their files contain only marker texts.
 
 use std::fs;
-use std::os::unix::fs::symlink;
+use std::net::TcpListener;
+use std::os::unix::fs::{PermissionsExt as _, symlink};
+use std::os::unix::process::CommandExt as _;
 use std::path::Path;
+use std::process::Command;
 
 use fluvial_tests::federation::{Api, DEADLINE, Federation, Up};
+use fluvial_tests::machines::network::Network;
 use fluvial_tests::mount::Mounted;
 use fluvial_tests::wait::wait_for;
 use serde_json::json;
@@ -209,6 +213,66 @@ fn a_users_job_that_runs_as_root_sees_no_closed_path_and_has_few_privileges() {
     assert_ne!(Path::new(ipc_namespace), fs::read_link("/proc/self/ns/ipc").unwrap());
     assert_eq!(u64::from_str_radix(capabilities, 16).unwrap() & (SYS_PTRACE | SYS_ADMIN | MKNOD), 0);
     assert_eq!(no_new_privileges, "1");
+}
+
+// Promise: mounts/private
+#[test]
+fn only_the_caller_enters_a_mount_that_a_user_without_root_has_made() {
+    const CALLER: u32 = 4242;
+    let up = Up::start(1, &["a"]);
+    let top = up.folder();
+    mark(top, &["ours/file"]);
+    fs::set_permissions(top, fs::Permissions::from_mode(0o755)).unwrap();
+    up.api.path_dataset("own", &top.join("ours"));
+    let directory = top.join("mount");
+    let spec =
+        json!({ "dataset": "own", "cluster": "a", "directory": directory, "caller": { "uid": CALLER, "gid": CALLER } });
+    let mount = json!({ "apiVersion": "fluvial.io/v1alpha1", "kind": "DatasetMount", "metadata": { "name": "m" }, "spec": spec });
+    up.api.apply(&mount.to_string()).unwrap();
+    up.api.wait_until("datasetmount", "m", "/status/phase", |phase| phase == "Mounted");
+    let reads = |id| Command::new("cat").arg(directory.join("file")).uid(id).gid(id).output().unwrap().status.success();
+    assert_eq!([CALLER, CALLER + 1].map(reads), [true, false]);
+    run(&up.api, &format!("unmount {}", directory.display()));
+    assert_eq!(fs::read_dir(&directory).unwrap().count(), 0);
+}
+
+// Promise: processes/own-network
+// Promise: security/one-namespace
+#[test]
+fn a_users_job_connects_outwards_but_not_to_local_services_or_the_engines_of_others() {
+    let network = Network::new(0);
+    let outside = network.address(0);
+    let engine = (20_000..26_000).find_map(|port| TcpListener::bind((&*outside, port)).ok()).unwrap();
+    let servers = [TcpListener::bind("127.0.0.1:0").unwrap(), TcpListener::bind((&*outside, 0)).unwrap(), engine];
+    let [local, other, engine] = servers.each_ref().map(|server| server.local_addr().unwrap().port());
+    let mut fleet = Federation::start(1, &[]);
+    let top = fleet.folder().to_owned();
+    let mut class: serde_json::Value = serde_yaml_ng::from_str(include_str!("engines/class.yaml")).unwrap();
+    class["metadata"]["name"] = json!("jindo");
+    fs::write(top.join("class.yaml"), class.to_string()).unwrap();
+    fleet.member_arguments = vec![format!("--engine={}", top.join("class.yaml").display())];
+    fleet.add_member("a");
+    let admin = &fleet.api;
+    let user = &editor(admin, &top);
+    mark(&top, &["ours/file"]);
+    run(admin, &format!("namespace allow default --folder a:{}/ours", top.display()));
+    run(user, &format!("dataset create own --mount {}/ours --wait", top.display()));
+    let connect =
+        |name: &str, host: &str, port: u16| format!("bash -c ': </dev/tcp/{host}/{port}' 2>&- && echo {name}; ");
+    let script =
+        [connect("local", "127.0.0.1", local), connect("other", &outside, other), connect("engine", &outside, engine)];
+    let script = script.concat() + "true";
+
+    assert_eq!(job_output(admin, "trusted", &script), "local\nother\nengine\n");
+    // A job's network shows the host's loopback at the address of its gateway, unless that is turned off.
+    let gateway = connect("gateway", "10.0.2.2", local) + "grep nameserver /etc/resolv.conf; ";
+    assert_eq!(job_output(user, "own", &(gateway + &script)), "nameserver 10.0.2.3\nother\nengine\n");
+    run(admin, "cluster label a fluvial.io/engine-namespace=team");
+    assert_eq!(job_output(user, "foreign", &script), "other\n");
+    run(admin, "namespace allow default --host-network a");
+    assert_eq!(job_output(user, "granted", &script), "local\nother\nengine\n");
+    run(admin, "namespace allow default --host-network a --undo");
+    assert_eq!(job_output(user, "narrowed", &script), "other\n");
 }
 
 // Promise: processes/unconfined

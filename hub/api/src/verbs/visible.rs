@@ -33,7 +33,7 @@ const STORAGE: &str = "spec/uri spec/cluster spec/cloud spec/region spec/drainin
                        spec/options/account_name status/site status/outage/reason status/outage/since";
 const REPOSITORY: &str = "spec/uri spec/cluster spec/retention status/listHandled";
 const GRANT: &str = "spec/clusters spec/clusterSelector spec/storages spec/storageSelector spec/repositories \
-                     spec/repositorySelector spec/folders spec/storagePaths";
+                     spec/repositorySelector spec/folders spec/storagePaths spec/hostNetwork";
 
 /// The namespaces in which the caller may list a kind. An empty string among them stands for all namespaces.
 fn namespaces(extensions: &Extensions, info: &KindInfo) -> Vec<String> {

@@ -67,6 +67,11 @@ enum FileError {
 }
 
 impl FileError {
+    /// Whether the agent has read bytes that do not match their hash.
+    fn is_damage(&self) -> bool {
+        matches!(self, Self::Agent(AgentRequestError::Problem { problem, .. }) if problem.reason == Reason::Corrupt)
+    }
+
     /// Whether the file at the source differs from the one in the version, so that trying again is useless.
     fn is_change(&self) -> bool {
         match self {
@@ -179,6 +184,7 @@ fn ordered_suppliers(
         let mut version = DatasetVersion::new(dataset, root, &source).read_by(dataset, caller.user_info());
         // Check the digest instead of the mtime, unless the path may name a different file on that cluster's machine.
         version.check_mtime &= digest.is_none() || !source.reached_by(&cluster);
+        version.is_download = digest.is_some();
         // Only the first supplier of each cluster may fall back to the other sources.
         let has_fallbacks = source_count > 1 && seen_clusters.insert(cluster.clone());
         let (request, health) = Default::default();
@@ -200,7 +206,7 @@ async fn body(
     range: Range<u64>,
     (caller, preferred_cluster): (&Caller, &str),
 ) -> Result<Body, ApiError> {
-    // The digest covers the whole file, so a part of the file cannot be checked against it.
+    // The digest covers the whole file. A range is checked by the agent that reads it.
     let digest = if range == (0..file.size) { file.digest } else { None };
     let client = Client { cluster: preferred_cluster, ..Client::default() };
     let sources = sources(&state.objects, dataset, root).await?;
@@ -356,10 +362,12 @@ impl Reading {
     /// Chooses the error to return when all suppliers have failed. `errors` has one error for each supplier.
     ///
     /// The result is `SourceChanged` if the file has changed in every source, and otherwise `Unavailable`, which
-    /// invites a retry. Its message comes from the first supplier that had an agent.
+    /// invites a retry. Its message names the damaged copies, or else comes from the first supplier that had an agent.
     fn failure(&self, errors: Vec<FileError>) -> ApiError {
         let mut unchanged_sources: Vec<&Source> = self.sources.iter().collect();
-        let mut first_error = None;
+        let damaged = self.suppliers.iter().zip(&errors).filter(|(_, error)| error.is_damage());
+        let damaged = names(damaged.map(|(supplier, _)| &supplier.source).filter(|source| source.root.is_some()));
+        let mut first_error = (!damaged.is_empty()).then_some(FileError::Changed(damaged));
         for (index, (supplier, error)) in self.suppliers.iter().zip(errors).enumerate() {
             match error {
                 // If the hub could not even build the request for the best supplier, return that error unchanged.

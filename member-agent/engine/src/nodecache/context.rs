@@ -4,9 +4,11 @@ use std::collections::HashMap;
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, MutexGuard};
 
+use fluvial_base::cache::DatasetKey;
 use fluvial_base::manifest::{RelativePath, Root};
 use fluvial_base::poison::Locked as _;
 use fluvial_runtime::failover::Health;
+use fluvial_transfer::ranges::RangeChecker;
 use fluvial_transfer::records::listing::OpenMount;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
@@ -17,12 +19,14 @@ use crate::engine::{CacheRequest, EngineError};
 
 /// The sources from which a version's files are read.
 pub(super) struct Sources {
+    pub dataset: DatasetKey,
     pub root: Root,
     aliases: Vec<Root>,
     /// The sources, with the deepest mount path first. A file belongs to the deepest source whose path contains it.
     pub mounts: Vec<OpenMount>,
     /// Whether files at these sources may change; see [`CacheRequest::sources_may_change`].
     pub may_change: bool,
+    pub is_copy: bool,
     pub health: Arc<Health>,
     /// The sources to read from if these fail, in order of preference.
     pub fallbacks: Vec<Arc<Self>>,
@@ -31,16 +35,19 @@ pub(super) struct Sources {
 impl Sources {
     /// Collects the sources and fallbacks of a request, each with its deepest mount first.
     pub(super) fn of(request: &CacheRequest) -> Arc<Self> {
-        let new_sources = |mounts: &[OpenMount], may_change: bool, fallbacks: Vec<Arc<Self>>| {
+        let new_sources = |mounts: &[OpenMount], may_change: bool, is_copy: bool, fallbacks: Vec<Arc<Self>>| {
+            let dataset = request.dataset.clone();
             let root = request.root;
             let aliases = request.aliases.clone();
             let mut mounts = mounts.to_vec();
             mounts.sort_by_key(|mount| std::cmp::Reverse(mount.path.depth()));
-            Arc::new(Self { root, aliases, mounts, may_change, health: Arc::default(), fallbacks })
+            Arc::new(Self { dataset, root, aliases, mounts, may_change, is_copy, health: Arc::default(), fallbacks })
         };
-        let fallbacks =
-            request.fallbacks.iter().map(|fallback| new_sources(&fallback.sources, fallback.may_change, Vec::new()));
-        new_sources(&request.sources, request.sources_may_change, fallbacks.collect())
+        let fallbacks = request
+            .fallbacks
+            .iter()
+            .map(|fallback| new_sources(&fallback.sources, fallback.may_change, fallback.is_copy, Vec::new()));
+        new_sources(&request.sources, request.sources_may_change, request.reads_copy, fallbacks.collect())
     }
 
     /// The source that has a file, and the file's path there.
@@ -53,6 +60,7 @@ impl Sources {
 /// the cache is dropped.
 pub(super) struct FetchContext {
     pub(super) store: Arc<Store>,
+    pub(super) checker: RangeChecker,
     /// Limits the memory of source fetches, with one permit for each part. `parts` is the total number of permits.
     pub(super) ranges: Arc<Semaphore>,
     pub(super) parts: u32,

@@ -1,7 +1,8 @@
 //! A reader's handle to a partial file.
 //!
-//! A large file is verified only once it is complete, so a reader may have been given wrong bytes by then. Such a reader
-//! gets an error from its next fill, and the fill that reaches the end of the file waits for the verification.
+//! Each range of a copy is checked before the reader gets it. A large file of a source is verified only once it is
+//! complete, so a reader may have been given wrong bytes by then. Such a reader gets an error from its next fill, and
+//! the fill that reaches the end of the file waits for the verification.
 
 use std::any::Any;
 use std::sync::{Arc, OnceLock};
@@ -9,7 +10,7 @@ use std::sync::{Arc, OnceLock};
 use fluvial_macros::dyn_async;
 
 use super::orders::AccessOrders;
-use super::partial::Partial;
+use super::partial::{Partial, Purpose};
 use crate::engine::{EngineError, Filling};
 
 pub(super) struct Filler {
@@ -26,13 +27,10 @@ impl Filler {
     pub(super) fn new(partial: Arc<Partial>, uid: &str, orders: Arc<AccessOrders>) -> Self {
         Self { partial, uid: uid.to_owned(), orders, served_after: OnceLock::new() }
     }
-}
 
-#[dyn_async]
-impl Filling for Filler {
     /// Waits until the range is in the file, and records the read in the access order. Fails if this reader has earlier
     /// received bytes that turned out to be wrong.
-    async fn fill(&self, offset: u64, length: u64) -> Result<(), EngineError> {
+    async fn fill_for(&self, offset: u64, length: u64, purpose: Purpose) -> Result<(), EngineError> {
         let partial = &self.partial;
         let file = &self.partial.origin.file;
         self.orders.record_miss(&self.uid, &file.path, (offset, length), file.bytes);
@@ -43,6 +41,7 @@ impl Filling for Filler {
                 return Err(partial.origin.mismatch());
             }
             partial.fill_parallel(offset, length).await?;
+            partial.check(offset, length, purpose).await?;
             // A read that reaches the end of a fully fetched file waits for the digest check.
             if file.digest.is_some() && offset.saturating_add(length) >= file.bytes && !partial.has_missing_parts() {
                 partial.fill_all().await?;
@@ -52,6 +51,17 @@ impl Filling for Filler {
                 return Ok(());
             }
         }
+    }
+}
+
+#[dyn_async]
+impl Filling for Filler {
+    async fn fill(&self, offset: u64, length: u64) -> Result<(), EngineError> {
+        self.fill_for(offset, length, Purpose::Range).await
+    }
+
+    async fn fill_for_download(&self, offset: u64, length: u64) -> Result<(), EngineError> {
+        self.fill_for(offset, length, Purpose::Download).await
     }
 
     fn is_complete(&self) -> bool {

@@ -6,10 +6,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 
 use bytes::Bytes;
+use fluvial_base::cache::DatasetKey;
 use fluvial_base::manifest::{Digest, Entry, RelativePath, Root};
 use fluvial_base::poison::Locked as _;
 use fluvial_runtime::failover::{Health, first_success};
 use fluvial_transfer::backend::{Found, Reader, Tag};
+use fluvial_transfer::ranges::{Effort, FileToCheck, RangeChecker};
 use fluvial_transfer::{TransferError, read_digest};
 use tokio::sync::OnceCell;
 
@@ -29,6 +31,7 @@ pub(super) struct DatasetVersion {
 /// A file, and where it can be read.
 pub(super) struct Origin {
     pub dataset: String,
+    key: DatasetKey,
     of: DatasetVersion,
     pub file: Missing,
     context: Weak<FetchContext>,
@@ -42,6 +45,16 @@ pub(super) struct Origin {
     /// checked using that response.
     is_version_unknown: bool,
     deliveries: Mutex<Deliveries>,
+    pub checker: RangeChecker,
+    /// Whether the file is read from a copy, or some of it has been.
+    reads_copy: AtomicBool,
+}
+
+/// When the bytes of a read are compared with their hashes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Check {
+    Now,
+    Later,
 }
 
 /// Where the bytes of a download have come from.
@@ -64,6 +77,7 @@ struct Place {
     path: RelativePath,
     /// Whether the file may change here even though the version has a digest for it.
     may_change: bool,
+    is_copy: bool,
     health: Arc<Health>,
     /// The source version to read, if the file may change here before its digest is checked. It is looked up only on
     /// the first read from this place, so the source is not contacted if peers supply the whole file.
@@ -78,6 +92,7 @@ impl Place {
             backend: mount.backend.clone(),
             path,
             may_change: sources.may_change,
+            is_copy: sources.is_copy,
             health: sources.health.clone(),
             tag: OnceCell::new(),
         })
@@ -101,6 +116,7 @@ impl Origin {
         let place = Arc::new(Place::find(sources, &file.path).ok_or_else(no_source_error)?);
         let mut origin = Self {
             dataset: dataset.to_owned(),
+            key: sources.dataset.clone(),
             of: version,
             file,
             context: Arc::downgrade(context),
@@ -109,6 +125,8 @@ impl Origin {
             tag: None,
             is_version_unknown: false,
             deliveries: Mutex::default(),
+            checker: context.checker.clone(),
+            reads_copy: AtomicBool::new(sources.is_copy),
         };
         if origin.file.digest.is_some() {
             return Ok(origin);
@@ -279,9 +297,24 @@ impl Origin {
         places
     }
 
-    /// Reads exactly `length` bytes at `offset`. Tries the file's locations (sources and fallbacks) until one delivers,
-    /// and remembers which one did.
+    /// Describes the file for the check of a range that is read at `place`. `None` if it has no digest.
+    pub(super) fn to_check<'a>(&'a self, place: &'a str, is_download: bool) -> Option<FileToCheck<'a>> {
+        let effort = Effort::of(self.reads_copy.load(Ordering::Relaxed), is_download);
+        Some(FileToCheck { dataset: &self.key, digest: self.file.digest?, size: self.file.bytes, place, effort })
+    }
+
+    /// Reads exactly `length` bytes at `offset` for a download, which checks them before it serves them.
     pub(super) async fn read(&self, offset: u64, length: u64) -> Result<Bytes, EngineError> {
+        self.read_anywhere(offset, length, Check::Later).await
+    }
+
+    /// Like [`Self::read`], but passes over each location whose bytes do not match the hashes of the range.
+    pub(super) async fn read_checked(&self, offset: u64, length: u64) -> Result<Bytes, EngineError> {
+        self.read_anywhere(offset, length, Check::Now).await
+    }
+
+    /// Tries the file's locations (sources and fallbacks) until one delivers a range, and remembers which one did.
+    async fn read_anywhere(&self, offset: u64, length: u64, check: Check) -> Result<Bytes, EngineError> {
         let mut places = self.places();
         let avoided_backends = self.deliveries().avoided.clone();
         // Skip the places that delivered wrong data, unless no other is left.
@@ -289,7 +322,7 @@ impl Origin {
             places.retain(|(place, _)| !contains(&avoided_backends, place));
         }
         let health: Vec<&Health> = places.iter().map(|(_, health)| &**health).collect();
-        let attempt = |index: usize| self.attempt(places[index].0.clone(), offset, length, places.len() > 1);
+        let attempt = |index: usize| self.attempt(places[index].0.clone(), offset, length, check, places.len() > 1);
         let on_outage = |index: usize, error: Option<&EngineError>| {
             let place = places[index].0.backend.name();
             let error = error.map(|error| error as &dyn Error);
@@ -303,7 +336,8 @@ impl Origin {
         })?;
         // Record who delivered, so that it can be blamed for a wrong digest, and move it to the front of the known
         // places.
-        if !contains(&self.deliveries().backends, &place) {
+        self.reads_copy.fetch_or(place.is_copy, Ordering::Relaxed);
+        if check == Check::Later && !contains(&self.deliveries().backends, &place) {
             self.deliveries().backends.push(place.backend.clone());
         }
         let mut known_places = self.known_places();
@@ -321,9 +355,10 @@ impl Origin {
         mut place: Arc<Place>,
         offset: u64,
         length: u64,
+        check: Check,
         has_other_places: bool,
     ) -> Result<(Arc<Place>, Bytes), EngineError> {
-        let mut read_result = self.read_from(&place, offset, length).await;
+        let mut read_result = self.read_from(&place, offset, length, check).await;
         // The source file changed while it was open. A sync may only have set the old version aside, so it may still be
         // readable.
         if place.tag.initialized() && matches!(read_result, Err(EngineError::SourceDiffers { .. })) {
@@ -331,8 +366,8 @@ impl Origin {
             let backend = place.backend.clone();
             let path = place.path.clone();
             let health = place.health.clone();
-            place = Arc::new(Place { backend, path, may_change: place.may_change, health, tag: OnceCell::new() });
-            read_result = self.read_from(&place, offset, length).await;
+            place = Arc::new(Place { backend, path, health, tag: OnceCell::new(), ..*place });
+            read_result = self.read_from(&place, offset, length, check).await;
         }
         let data = read_result?;
         if data.len() as u64 != length {
@@ -351,7 +386,19 @@ impl Origin {
 
     /// Reads a range from one backend (`place`). If the file's version at the source is still unknown, fetches the
     /// whole file and checks its size and time against the manifest.
-    async fn read_from(&self, place: &Place, offset: u64, length: u64) -> Result<Bytes, EngineError> {
+    async fn read_from(&self, place: &Place, offset: u64, length: u64, check: Check) -> Result<Bytes, EngineError> {
+        if check == Check::Now
+            && let Some(mut file) = self.to_check(place.backend.name(), false)
+        {
+            file.effort = file.effort.max(Effort::of(place.is_copy, false));
+            let at = Arc::new((place.backend.clone(), place.path.clone(), self.tag_at(place).await?.cloned()));
+            let read = move |offset, length| {
+                let at = at.clone();
+                async move { at.0.read(&at.1, at.2.as_ref(), offset, length).await }
+            };
+            let data = self.checker.read(&file, offset..offset + length, read).await;
+            return data.map_err(|error| self.source_error(error))?.ok_or_else(|| self.mismatch());
+        }
         if !self.is_version_unknown {
             let tag = self.tag_at(place).await?;
             let read = place.backend.read(&place.path, tag, offset, length).await;

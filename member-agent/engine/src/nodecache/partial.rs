@@ -9,6 +9,8 @@
 //!
 //! Invariant: a part is marked present only after its bytes, from the requested source version, have been written.
 
+mod checked;
+
 use std::collections::HashMap;
 use std::fs::File;
 use std::ops::Range;
@@ -22,6 +24,7 @@ use fluvial_base::cache::range_end;
 use fluvial_base::poison::{IgnorePoison as _, Locked as _};
 use tokio::sync::{Notify, OwnedSemaphorePermit};
 
+pub(super) use self::checked::Purpose;
 use super::blocking::blocking;
 use super::checksums::Checksums;
 use super::config::{PARALLEL_RANGES, PART_BYTES, RANGE_BYTES};
@@ -439,6 +442,9 @@ impl Partial {
             parts.from.hashes = vec![None; parts.parts.len()];
         }
         let first = usize::try_from(start / PART_BYTES).unwrap_or(usize::MAX);
+        for part in first..first + data.len().div_ceil(PART_BYTES as usize) {
+            parts.from.checked.remove(&part);
+        }
         for (known, hash) in parts.from.hashes.iter_mut().skip(first).zip(hashes) {
             *known = hash;
         }

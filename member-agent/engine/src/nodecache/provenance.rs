@@ -7,6 +7,8 @@ use std::collections::BTreeSet;
 pub(super) struct Provenance {
     /// Each part's hash on arrival, if peers may request it.
     pub(super) hashes: Vec<Option<blake3::Hash>>,
+    /// The parts that have been checked against the file's digest since they were written.
+    pub(super) checked: BTreeSet<usize>,
     /// The peers that supplied parts.
     pub(super) suppliers: BTreeSet<String>,
     /// Whether peers are no longer asked, because a download had the wrong digest.

@@ -11,6 +11,7 @@ use fluvial_base::manifest::RelativePath;
 use super::blocking::blocking;
 use super::config::{PART_BYTES, RANGE_BYTES};
 use super::open::{OpenedObject, open_for_peer};
+use super::partial::Purpose;
 use super::peer_cache::{SharedRange, hashes_of};
 use super::state::Shared;
 use crate::engine::{Contents, EngineError, OpenFile};
@@ -59,6 +60,7 @@ pub(super) async fn serve(shared: &Arc<Shared>, request: SharedRange) -> Result<
             let filling = filling.as_any().downcast_ref::<super::filler::Filler>().map(|filler| filler.partial.clone());
             let Some(partial) = filling else { return Err(damaged(&path)) };
             partial.fill_from_source(offset, length).await?;
+            partial.check(offset, length, Purpose::Peer).await?;
             blocking("share", move || {
                 read_checked(&file, offset, length, parts, |part| partial.hash_of(part), &path).inspect_err(|_| {
                     // Mark the range as missing, so that the next read fetches it again.

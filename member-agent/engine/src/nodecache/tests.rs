@@ -38,6 +38,7 @@ fn open_among(
         tiers: tiers.iter().map(tier).collect(),
         node: NodeUsage { node: "node-1".to_owned(), ..NodeUsage::default() },
         blocks: blocks.clone(),
+        checker: RangeChecker::new(blocks, None),
         peers,
         in_flight: InFlight::default(),
         check_interval: CHECK_INTERVAL,
@@ -292,7 +293,7 @@ async fn fallbacks_supply_only_the_bytes_of_the_version() {
     changed.write("small", b"wrong", 1);
     let engine = first.engine(1 << 30);
     let root = first.version(&["large", "small"], true);
-    let fallback = |bed: &Bed| Fallback { sources: bed.request("set", root).sources, may_change: true };
+    let fallback = |bed: &Bed| Fallback { sources: bed.request("set", root).sources, may_change: true, is_copy: false };
     let request = CacheRequest { fallbacks: vec![fallback(&changed)], ..first.request("set", root) };
     engine.prepare(&request).await.unwrap();
     let open = engine.open("uid-set", root, &RelativePath::parse("large").unwrap()).await.unwrap();

@@ -37,8 +37,13 @@ pub(super) fn prepare(
             aliases: vec![*mounted_root],
             sources: last_sources.map_or_else(|| main.sources.clone(), |last| last.mounts.clone()),
             sources_may_change: last_sources.is_none_or(|last| last.may_change),
+            reads_copy: last_sources.map_or(main.reads_copy, |last| last.is_copy),
             fallbacks: fallbacks
-                .map(|fallback| Fallback { sources: fallback.mounts.clone(), may_change: fallback.may_change })
+                .map(|fallback| Fallback {
+                    sources: fallback.mounts.clone(),
+                    may_change: fallback.may_change,
+                    is_copy: fallback.is_copy,
+                })
                 .collect(),
             paths: Vec::new(),
             on_demand: true,

@@ -73,9 +73,10 @@ pub(super) struct Chunks {
 }
 
 impl Chunks {
-    /// Prepares to stream `range`. The digest is checked only if the range is the whole file.
-    pub(super) fn new(reader: Reader, range: Range<u64>, budget: Arc<Semaphore>) -> Self {
+    /// Prepares to stream `range`. If it is the whole file, its digest is checked too.
+    pub(super) fn new(mut reader: Reader, range: Range<u64>, budget: Arc<Semaphore>) -> Self {
         let digest = if range == (0..reader.file.size) { reader.file.digest } else { None };
+        reader.is_download = digest.is_some();
         let check = digest.map(|digest| (digest, Box::default()));
         Self {
             reader: Arc::new(reader),

@@ -44,6 +44,19 @@ impl ReadError {
         Self::Failed(Problem { reason: Reason::SourceChanged, message, retrying: false })
     }
 
+    /// The error for a range of a copy that has the wrong hash.
+    pub(super) fn damaged(path: &RelativePath) -> Self {
+        let message = format!(
+            "a copy of {:?} does not have the bytes of this version: run `fluvial verify --repair`",
+            path.as_str()
+        );
+        Self::Failed(Problem { reason: Reason::Corrupt, message, retrying: false })
+    }
+
+    pub(super) fn is_damage(&self) -> bool {
+        matches!(self, Self::Failed(problem) if problem.reason == Reason::Corrupt)
+    }
+
     /// Whether a retry may succeed without intervention.
     pub(super) fn is_transient(&self) -> bool {
         matches!(self, Self::Failed(problem) if problem.retrying)

@@ -23,6 +23,7 @@ use fluvial_mount::usage::Counter;
 use fluvial_proto::v1::{CheckStorage, ReadFile};
 use fluvial_runtime::failover::{Health, PATIENCE, first_success};
 use fluvial_transfer::BlockStore;
+use fluvial_transfer::ranges::{Effort, FileToCheck, RangeChecker};
 use fluvial_transfer::records::table_formats::metadata::is_hint;
 use futures::TryFutureExt as _;
 use quick_cache::sync::Cache;
@@ -62,6 +63,7 @@ pub struct Files {
     pub(crate) requests: Arc<Requests>,
     pub(crate) inspections: Arc<Inspections>,
     trees: Trees,
+    checker: RangeChecker,
     meter: Arc<Meter>,
     locations: LocationTables,
     /// The open sources, by the hash of dataset, endpoints and secrets.
@@ -102,10 +104,19 @@ struct Place {
     sources: OnceCell<Arc<Sources>>,
 }
 
+impl Place {
+    /// Only copies have `check_mtime` turned off, except in a download through the hub.
+    const fn is_copy(&self) -> bool {
+        !self.version.check_mtime
+    }
+}
+
 /// An open file.
 pub(super) struct Reader {
     pub path: RelativePath,
     pub file: File,
+    /// Whether the caller reads the whole file and checks its digest.
+    pub is_download: bool,
     view: Arc<View>,
     cached: Option<OpenFile>,
     nodes: Option<Arc<Sharing>>,
@@ -127,6 +138,7 @@ impl Files {
         dispatcher: Arc<Dispatcher>,
         link: HubLink,
         blocks: BlockStore,
+        checker: RangeChecker,
         endpoint: Option<ReadEndpoint>,
         meter: Arc<Meter>,
     ) -> Self {
@@ -139,6 +151,7 @@ impl Files {
             writes: Writes::new(requests.clone()),
             requests,
             trees,
+            checker,
             meter,
             locations: LocationTables::new(),
             sources,
@@ -293,7 +306,18 @@ impl View {
             None => (None, None),
         };
         let (is_counted, has_bypassed_cache, used_places) = Default::default();
-        Reader { path, file, view: self.clone(), cached, nodes, is_counted, has_bypassed_cache, used_places }
+        let is_download = self.version.is_download;
+        Reader {
+            path,
+            file,
+            is_download,
+            view: self.clone(),
+            cached,
+            nodes,
+            is_counted,
+            has_bypassed_cache,
+            used_places,
+        }
     }
 
     /// The [location table](fluvial_engine::Engine::locations), if this machine caches the version and the local user
@@ -314,7 +338,8 @@ impl View {
     }
 
     /// Reads a range from the first source or copy that delivers it. Returns its index in `places`, and the data.
-    async fn read(&self, path: &RelativePath, file: &File, range: Range<u64>) -> Result<(usize, Bytes), ReadError> {
+    async fn read(&self, reader: &Reader, range: Range<u64>) -> Result<(usize, Bytes), ReadError> {
+        let Reader { path, file, .. } = reader;
         // Skip the sources and copies that have delivered wrong contents for this file, unless all of them have.
         let is_trusted = |index: &usize| !self.files.wrong_files.contains_key(&(self.places[*index].key, file.digest));
         let mut place_indexes: Vec<usize> = (0..self.places.len()).filter(is_trusted).collect();
@@ -324,7 +349,7 @@ impl View {
         let health: Vec<&Health> = place_indexes.iter().map(|index| &*self.places[*index].health).collect();
         let attempt = |rank: usize| {
             let index = place_indexes[rank];
-            self.read_at(&self.places[index], path, file, range.clone()).map_ok(move |data| (index, data))
+            self.read_at(&self.places[index], reader, range.clone()).map_ok(move |data| (index, data))
         };
         let on_outage = |rank: usize, error: Option<&ReadError>| {
             let place = self.places[place_indexes[rank]].endpoints.first().map(|endpoint| endpoint.uri.to_string());
@@ -333,8 +358,9 @@ impl View {
             tracing::warn!(dataset, place, error, "a place failed or was late: reading from another");
         };
         first_success(&health, attempt, on_outage).await.map_err(|errors| {
-            // Prefer a transient error, so that the reader tries again while some copy is only unreachable.
-            let error = errors.into_iter().min_by_key(|error| !error.is_transient());
+            // Prefer a transient error, so that the reader tries again while some copy is only unreachable. Then
+            // prefer damage, which the user can repair.
+            let error = errors.into_iter().min_by_key(|error| (!error.is_transient(), !error.is_damage()));
             // If one was skipped for wrong contents, report that mismatch instead of a permanent error of the others.
             let has_skipped_places = place_indexes.len() < self.places.len();
             error
@@ -344,15 +370,22 @@ impl View {
     }
 
     /// Reads a range from one source or copy. Fails if the data is too short, or is found to have the wrong digest.
-    async fn read_at(
-        &self,
-        place: &Place,
-        path: &RelativePath,
-        file: &File,
-        range: Range<u64>,
-    ) -> Result<Bytes, ReadError> {
+    async fn read_at(&self, place: &Place, reader: &Reader, range: Range<u64>) -> Result<Bytes, ReadError> {
+        let Reader { path, file, .. } = reader;
         let length = range.end - range.start;
-        let data = self.sources(place).await?.read(&place.version, path, file, range).await?;
+        let at = Arc::new((self.sources(place).await?.clone(), place.version.clone(), path.clone(), *file));
+        let read = move |offset: u64, length: u64| {
+            let at = at.clone();
+            async move {
+                let (sources, version, path, file) = &*at;
+                sources.read(version, path, file, offset..offset + length).await
+            }
+        };
+        let Some(data) = reader.read_checked(&place.key.to_hex(), place.is_copy(), range, read).await? else {
+            let uri = place.endpoints.first().map(|endpoint| endpoint.uri.to_string());
+            tracing::warn!(path = path.as_str(), place = uri, "a place has delivered a range with the wrong hash");
+            return Err(if place.is_copy() { ReadError::damaged(path) } else { ReadError::mismatch(path) });
+        };
         // If there are fallbacks, check a whole file's digest here. The check at the end of a download comes too late
         // to try another source or copy.
         let digest = if length == file.size && self.places.len() > 1 { file.digest } else { None };
@@ -366,8 +399,7 @@ impl View {
     /// `MAX_CHECKED_BYTES` with a known digest are checked; all others pass. A file that has passed is not hashed again
     /// until it changes.
     async fn is_intact(&self, place: &Place, file: &File, local_file: &fs::File) -> bool {
-        // Only copies have `check_mtime` turned off.
-        let is_checked = !place.version.check_mtime && file.size <= MAX_CHECKED_BYTES;
+        let is_checked = place.is_copy() && file.size <= MAX_CHECKED_BYTES;
         let Some(digest) = file.digest.filter(|_| is_checked) else { return true };
         let Ok((metadata, local_file)) =
             local_file.metadata().and_then(|metadata| Ok((metadata, local_file.try_clone()?)))
@@ -483,7 +515,7 @@ impl Reader {
             match self.read_nodes(&range).await {
                 Some(data) => (data, &view.files.peer_bytes),
                 None => {
-                    let (at, data) = view.read(&self.path, &self.file, range).await?;
+                    let (at, data) = view.read(self, range).await?;
                     self.used_places.fetch_or(1 << at, Ordering::Relaxed);
                     (data, &view.files.source_bytes)
                 }
@@ -507,7 +539,9 @@ impl Reader {
 
         // In an incomplete file, have the cache fetch the range first, and then read it.
         let Some(Contents::Filling(file, filling)) = self.contents() else { return Ok(None) };
-        let file = match filling.fill(offset, length).await {
+        let fill =
+            if self.is_download { filling.fill_for_download(offset, length) } else { filling.fill(offset, length) };
+        let file = match fill.await {
             Ok(()) => file.clone(),
             Err(EngineError::TierFailed { .. }) => return Ok(None),
             Err(error) => return Err(error.into()),
@@ -522,9 +556,24 @@ impl Reader {
         Ok(fluvial_runtime::spawn_blocking(read).await.unwrap_or_default())
     }
 
-    /// Reads a range from the cluster's nodes. `None` if no node answers.
+    /// Reads a range through `read`, and checks it if it comes from a copy or its hashes are known. `None` if it is
+    /// damaged.
+    async fn read_checked<E: Send + 'static, F: Future<Output = Result<Bytes, E>> + Send>(
+        &self,
+        place: &str,
+        is_copy: bool,
+        range: Range<u64>,
+        read: impl Fn(u64, u64) -> F + Clone + Send + Sync + 'static,
+    ) -> Result<Option<Bytes>, E> {
+        let Some(digest) = self.file.digest else { return read(range.start, range.end - range.start).await.map(Some) };
+        let effort = Effort::of(is_copy, self.is_download);
+        let file = FileToCheck { dataset: &self.view.version.dataset, digest, size: self.file.size, place, effort };
+        self.view.files.checker.read(&file, range, read).await
+    }
+
+    /// Reads a range from the cluster's nodes. `None` if no node answers, or the bytes are damaged.
     async fn read_nodes(&self, range: &Range<u64>) -> Option<Bytes> {
-        let nodes = self.nodes.as_ref()?;
+        let nodes = self.nodes.clone()?;
         // Nodes serve only whole parts.
         let offset = range.start / PART_BYTES * PART_BYTES;
         let length = range.end.next_multiple_of(PART_BYTES).min(self.file.size) - offset;
@@ -532,7 +581,12 @@ impl Reader {
         let root = self.view.version.root;
         let parts =
             SharedRange { uid, root, path: self.path.clone(), digest: self.file.digest, tag: None, offset, length };
-        let data = nodes.read(&parts).await?.data;
+        let read = move |offset: u64, length: u64| {
+            let (nodes, parts) = (nodes.clone(), SharedRange { offset, length, ..parts.clone() });
+            async move { nodes.read(&parts).await.map(|sent| sent.data).ok_or(()) }
+        };
+        let is_copy = self.view.places.first().is_some_and(Place::is_copy);
+        let data = self.read_checked("the nodes", is_copy, offset..offset + length, read).await.ok()??;
         let wanted = usize::try_from(range.start - offset).ok()?..usize::try_from(range.end - offset).ok()?;
         (data.len() as u64 == length).then(|| data.slice(wanted))
     }

@@ -14,12 +14,10 @@ use std::os::unix::fs::{DirBuilderExt as _, FileTypeExt as _};
 use std::path::{Component, Path, PathBuf};
 
 use fluvial_certs::files;
-use fluvial_model::engines::{Exits, MASTER_READY, PORTS, Plan, Role};
+use fluvial_model::engines::{Exits, MASTER_READY, PORT_RANGE, PORTS, Plan, Role};
 use fluvial_mount::device;
 use serde::{Deserialize, Serialize};
 
-/// The ports of engines: Fluid's range, so that firewall rules carry over.
-const PORT_RANGE: std::ops::Range<u16> = 20_000..26_000;
 const IDENTITY: &str = "identity.json";
 const EXITS: &str = "exits.json";
 

@@ -1,5 +1,5 @@
-//! Isolates a job that no administrator created. The job gets its own PID, IPC and mount namespaces, in which it sees
-//! neither the paths that are closed to users nor the mounted datasets of other Fluvial namespaces.
+//! Isolates a job that no administrator created. The job gets its own PID, IPC, network and mount namespaces, in which
+//! it sees neither the paths that are closed to users nor the mounted datasets of other Fluvial namespaces.
 //!
 //! A separate thread enters the Linux namespaces and starts the job. So the supervisor keeps its own view of the
 //! machine, and is still the job's parent.
@@ -32,6 +32,7 @@ use nix::unistd::{Pid, chdir, geteuid};
 
 use super::file_view::{self, COVER, bind, cover, scratch};
 use super::job_spec::{HOMES, JobSpec};
+use super::network::{Network, RESOLVER};
 
 /// How often the job's mount table is searched for newly mounted datasets of other Fluvial namespaces.
 const SWEEP_INTERVAL: Duration = Duration::from_millis(200);
@@ -101,8 +102,8 @@ fn descriptor(file: &File) -> PathBuf {
 /// The error for a machine on which a job cannot be isolated, with advice on what to change.
 fn unavailable(error: impl std::fmt::Display) -> io::Error {
     io::Error::other(format!(
-        "this machine cannot isolate a user's job: {error}; its agent must run as root with PID, IPC and mount namespaces \
-         (in a container: a privileged one), or an administrator must create the job"
+        "this machine cannot isolate a user's job: {error}; its agent must run as root with PID, IPC, network and mount \
+         namespaces (in a container: a privileged one), or an administrator must create the job"
     ))
 }
 
@@ -121,15 +122,17 @@ impl Sandbox {
     }
 }
 
-/// Starts the job's command in new Linux namespaces. `home` is its home directory on the host.
+/// Starts the job's command in new Linux namespaces. `folder` is the job's directory, and `home` its home
+/// directory on the host.
 ///
 /// A thread enters the namespaces and starts the command. It then keeps hiding newly mounted datasets of other tenants
 /// until the returned `Sandbox` is ended.
-pub(super) fn spawn(mut command: Command, home: PathBuf, spec: JobSpec) -> io::Result<(Child, Sandbox)> {
+pub(super) fn spawn(mut command: Command, folder: &Path, home: PathBuf, spec: JobSpec) -> io::Result<(Child, Sandbox)> {
+    let network = Network::create(folder, spec.network).map_err(unavailable)?;
     let (stop, stopped) = mpsc::channel();
     let (report, started) = mpsc::channel();
     let thread = std::thread::Builder::new().spawn(move || {
-        let mut inside = match Namespaces::enter(&home, &spec) {
+        let mut inside = match Namespaces::enter(&home, &spec, network.as_ref()) {
             Ok(inside) => inside,
             Err(error) => return drop(report.send(Err(error))),
         };
@@ -155,17 +158,19 @@ struct Namespaces {
 }
 
 impl Namespaces {
-    /// Moves this thread into new mount, PID and IPC namespaces, and builds the job's view there: hides the closed
-    /// paths, mounts the home directory and the datasets, and limits the capabilities.
-    fn enter(home: &Path, spec: &JobSpec) -> io::Result<Self> {
+    /// Moves this thread into new mount, PID and IPC namespaces and into the job's network, and builds the job's view
+    /// there: hides the closed paths, mounts the home directory and the datasets, and limits the capabilities.
+    fn enter(home: &Path, spec: &JobSpec, network: Option<&Network>) -> io::Result<Self> {
         let home = std::path::absolute(home)?;
         unshare(CloneFlags::CLONE_NEWNS | CloneFlags::CLONE_NEWPID | CloneFlags::CLONE_NEWIPC).map_err(unavailable)?;
+        network.map(Network::enter).transpose().map_err(unavailable)?;
         // The job's user must be able to traverse the directories that are created below.
         let old_umask = umask(Mode::from_bits_truncate(0o022));
         // Work from the host's `/proc`, through which open files stay reachable after their paths are hidden.
         chdir(protected::PROC)?;
 
         // Open the home directory and the datasets while their paths are still visible.
+        let resolver = network.map(|network| File::open(&network.resolver)).transpose()?;
         let mut binds = vec![(File::open(home)?, &spec.own)];
         for (source, target) in &spec.shows {
             let open_error =
@@ -221,6 +226,10 @@ impl Namespaces {
             let target = Path::new("/").join(target);
             bind(&descriptor(&source), &target, MsFlags::empty())?;
             sandbox.own_mounts.push(real_path(&target));
+        }
+        if let Some(resolver) = resolver.filter(|_| Path::new(RESOLVER).exists()) {
+            bind(&descriptor(&resolver), Path::new(RESOLVER), MsFlags::empty())?;
+            file_view::make_read_only(Path::new(RESOLVER))?;
         }
         chdir("/")?;
         umask(old_umask);

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use fluvial_model::kinds::dataprocess::{JobProcessor, ScriptProcessor};
 use fluvial_model::kinds::embedded::{EnvVar, Quantity, ResourceRequirements};
-use fluvial_model::protocol::desired::{FolderAccess, ProcessWork};
+use fluvial_model::protocol::desired::{FolderAccess, JobNetwork, ProcessWork};
 use fluvial_model::protocol::report::Problem;
 use fluvial_model::reason::Reason;
 use serde::{Deserialize, Serialize};
@@ -50,6 +50,9 @@ pub struct JobSpec {
     pub namespace: String,
     #[serde(default)]
     pub folder_access: FolderAccess,
+    /// The network of an isolated job.
+    #[serde(default)]
+    pub network: JobNetwork,
 }
 
 /// Parent of the jobs' home directories. Unlike the dataset mount root, it is accessible to unprivileged users.
@@ -88,6 +91,7 @@ impl JobSpec {
             user,
             namespace: work.dataset.namespace.clone(),
             folder_access: work.folder_access.clone(),
+            network: work.network,
             retries: work.retries,
             timeout_seconds: work.timeout_seconds,
             ..Self::default()
@@ -243,6 +247,7 @@ mod tests {
             folder_access: Default::default(),
             hidden_folders: Vec::new(),
             confined: false,
+            network: JobNetwork::Own,
         };
         JobSpec::of(&work, None).map_err(|problem| problem.message)
     }

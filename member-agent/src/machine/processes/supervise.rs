@@ -30,7 +30,7 @@ use secrecy::SecretString;
 
 use super::job_spec::JobSpec;
 use super::log::trim;
-use super::{confine, file_view, links};
+use super::{confine, file_view, links, network};
 use crate::machine::control_group::{self, Limits};
 
 pub(super) const ORDERS: &str = "orders.json";
@@ -225,7 +225,8 @@ fn warnings(spec: &JobSpec) -> Vec<String> {
         |name: &String| format!("resource {name:?} is ignored on a host: the job gets whatever the machine has");
     let parts = spec.shows.iter().filter(|(_, mount_path)| spec.sub_path_mounts.contains(mount_path));
     let links = parts.filter_map(|(part, mount_path)| links::warning(part, mount_path));
-    spec.ignored_resources.iter().map(ignored).chain(links).collect()
+    let network = network::warning(spec.network).filter(|_| !spec.hidden.is_empty());
+    spec.ignored_resources.iter().map(ignored).chain(links).chain(network).collect()
 }
 
 /// Reads what the job wrote to `$FLUVIAL_RESULT`. The job controls that path and this process is root, so only a
@@ -335,7 +336,8 @@ fn run_once(
         if spec.hidden.is_empty() {
             command.spawn().map(|child| (child, None))
         } else {
-            confine::spawn(command, folder.join(OWN), spec.clone()).map(|(child, sandbox)| (child, Some(sandbox)))
+            confine::spawn(command, folder, folder.join(OWN), spec.clone())
+                .map(|(child, sandbox)| (child, Some(sandbox)))
         }
     });
     let (mut child, sandbox) = match spawned {

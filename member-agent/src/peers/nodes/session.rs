@@ -173,6 +173,16 @@ impl AgentService for Nodes {
         Err(Status::unimplemented("only a cluster's agent can admit nodes"))
     }
 
+    async fn find_range_hashes(
+        &self,
+        request: Request<v1::RangeHashesRequest>,
+    ) -> Result<Response<v1::RangeHashes>, Status> {
+        caller(&self.shared.cluster, &request)?;
+        Ok(Response::new(
+            blocks::range_hashes_for_node(&self.shared.link, &self.shared.blocks, request.into_inner()).await,
+        ))
+    }
+
     /// Returns the requested manifest blocks to a node or pod. Blocks that this agent lacks are fetched from the hub.
     async fn get_block(&self, request: Request<v1::BlockRequest>) -> Result<Response<v1::Block>, Status> {
         caller(&self.shared.cluster, &request)?;
@@ -664,34 +674,4 @@ fn involves_node(work: &Work, node: &str, nodes: &Nodes) -> bool {
 }
 
 #[cfg(test)]
-mod tests {
-    use fluvial_model::engines::EngineWork;
-    use fluvial_model::protocol::desired::{DatasetKey, Endpoint};
-    use fluvial_model::uri::Uri;
-
-    use super::*;
-
-    // Promise: kubernetes/sidecar
-    #[test]
-    fn a_sidecar_is_assigned_only_its_own_dataset_without_sources_or_secrets() {
-        let assign = |work: Work| {
-            let secrets = Secrets([("team/keys/key".to_owned(), "value".to_owned())].into());
-            Assignment { id: work.id(), generation: 1, work, secrets, unassigned: false }
-        };
-        let dataset = DatasetKey { namespace: "team".into(), name: "set".into(), uid: "own".into() };
-        let engine = assign(Work::Engine(EngineWork { dataset: dataset.clone(), ..EngineWork::default() }));
-        let sources = vec![Endpoint::new(Uri::parse("s3://bucket").unwrap())];
-        let versions = vec![PinnedVersion { sources: sources.clone(), ..PinnedVersion::default() }];
-        let cache =
-            assign(Work::Cache(CacheWork { dataset, root: "root".into(), sources, versions, ..CacheWork::default() }));
-        assert_eq!(reader_assignment(&cache, "other"), None);
-        assert_eq!(reader_assignment(&engine, "other"), None);
-        assert_eq!(reader_assignment(&engine, "own"), None);
-
-        let own = reader_assignment(&cache, "own").unwrap();
-        assert_eq!(own.secrets, Secrets::default());
-        let Work::Cache(work) = &own.work else { panic!("{own:?}") };
-        assert_eq!(work.root, "root");
-        assert!(work.sources.is_empty() && work.versions[0].sources.is_empty(), "{work:?}");
-    }
-}
+mod tests;

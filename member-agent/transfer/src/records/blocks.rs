@@ -1,4 +1,4 @@
-//! An agent's manifest blocks, and the listings that are kept beside them.
+//! An agent's manifest blocks, and the listings and range hashes that are kept beside them.
 //!
 //! The database records when each block was last needed, to within [`TOUCH_INTERVAL`], and garbage collection relies on
 //! that. A follower leaves a few unused blocks behind with each change, so the blocks of [`recent`] patches are
@@ -22,6 +22,7 @@ use fluvial_runtime::clock;
 use tempfile::TempDir;
 
 use self::recent::{Recent, SUPERSEDED};
+use super::range_hashes::RangeHashes;
 use crate::TransferError;
 
 /// Blocks on disk. Calls block the thread.
@@ -31,6 +32,7 @@ pub struct BlockStore {
     /// Garbage collection holds this lock exclusively from finding a block unused until it has deleted the block.
     deleting: Arc<RwLock<()>>,
     recent: Arc<Mutex<Recent>>,
+    range_hashes: Arc<RangeHashes>,
 }
 
 /// A block's recorded time of last use is updated only when it is older than this.
@@ -57,7 +59,13 @@ impl BlockStore {
 
     fn with_access(directory: &Path, access: Access) -> Result<Self, TransferError> {
         let database = BlockDatabase::open(directory, access).map_err(|source| failed("open", directory, source))?;
-        Ok(Self { database: Arc::new(database), deleting: Arc::default(), recent: Arc::default() })
+        let range_hashes = Arc::new(RangeHashes::in_directory(directory));
+        Ok(Self { database: Arc::new(database), deleting: Arc::default(), recent: Arc::default(), range_hashes })
+    }
+
+    /// The hashes of the pieces of files, which are kept beside the blocks.
+    pub fn range_hashes(&self) -> Arc<RangeHashes> {
+        self.range_hashes.clone()
     }
 
     /// The directory that holds the blocks.

@@ -25,6 +25,9 @@ pub struct PinnedVersion {
     pub relayed: Option<Box<RelayedSources>>,
     /// The files in `sources` may have changed since the version was recorded.
     pub sources_may_change: bool,
+    /// The files are read from a copy, whose ranges are checked before they are served.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub reads_copy: bool,
     /// The places to read from if `sources` fail, nearest first.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub fallbacks: Vec<Fallback>,

@@ -52,10 +52,32 @@ pub struct ProcessWork {
     /// Storages and repositories.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub hidden_folders: Vec<String>,
+    /// The network of a confined job on a host.
+    #[serde(default, skip_serializing_if = "JobNetwork::is_default")]
+    pub network: JobNetwork,
     /// The job has already run in a pod, and must not be created again. The hub says so because an agent on Kubernetes
     /// loses its ledger when its own pod is replaced.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_started: bool,
+}
+
+/// Which network a user's job on a host gets.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum JobNetwork {
+    /// Its own, from which it can connect to other machines.
+    #[default]
+    Own,
+    /// Its own, from which it cannot connect to the ports of engines. The cluster has engines without authentication,
+    /// which serve another namespace.
+    OwnWithoutEngines,
+    /// The host's, by a grant.
+    Host,
+}
+
+impl JobNetwork {
+    fn is_default(&self) -> bool {
+        *self == Self::default()
+    }
 }
 
 /// A mounted dataset: its mount point, and the path at which a process sees all or part of it.

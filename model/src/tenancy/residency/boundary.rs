@@ -4,11 +4,12 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::scope::Scope;
+use crate::engines::tenant;
 use crate::grants::{Grants, Need, option_path};
 use crate::kinds::{Cluster, DataMigrate, Dataset};
 use crate::meta::ObjectMeta;
 use crate::protocol::desired::{
-    Endpoint, FolderAccess, JOB_MOUNTS, MigrateWork, PausedWork, ProcessWork, RestoreWork, Task, Work,
+    Endpoint, FolderAccess, JOB_MOUNTS, JobNetwork, MigrateWork, PausedWork, ProcessWork, RestoreWork, Task, Work,
 };
 use crate::protocol::features;
 use crate::tenancy::{folders, lending};
@@ -120,7 +121,7 @@ impl<'a> Boundary<'a> {
         }
     }
 
-    /// Limits the folders that a job on a host can see. `stores` has the cluster and URI of each Storage and
+    /// Limits the folders and the network that a job on a host can see. `stores` has the cluster and URI of each Storage and
     /// repository.
     pub fn confine_job<'s>(
         &self,
@@ -131,6 +132,16 @@ impl<'a> Boundary<'a> {
         // A job without a mount point runs in a pod, not on the host.
         if work.directory.is_empty() {
             return;
+        }
+        let namespace = self.scope.namespace;
+        if self.scope.grants.allows_host_network(namespace, cluster) {
+            work.network = JobNetwork::Host;
+        } else if self
+            .clusters
+            .get(cluster)
+            .is_some_and(|cluster| tenant::has_open_engines_of_others(cluster, namespace))
+        {
+            work.network = JobNetwork::OwnWithoutEngines;
         }
         let access = self.folder_access(cluster);
         let Some(own_folders) = access.granted() else { return };

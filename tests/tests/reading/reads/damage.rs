@@ -3,14 +3,18 @@
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
-use fluvial_tests::federation::{DEADLINE, Federation};
+use fluvial_tests::bed::{bed_bin, free_port};
+use fluvial_tests::federation::{DEADLINE, Federation, Process, Up};
+use fluvial_tests::machines::proxy::Proxy;
 use fluvial_tests::mount::Mounted;
+use fluvial_tests::servers::minio::Minio;
 use fluvial_tests::tree;
 use fluvial_tests::wait::wait_for;
 
-use super::client::Settings;
-use super::{LARGE, cat, write};
+use super::client::{Settings, request};
+use super::{DATASETS, LARGE, cat, write};
 
 /// The only file of the size [`LARGE`] below a directory, if there is one.
 fn large_file(directory: &Path) -> Option<PathBuf> {
@@ -20,13 +24,16 @@ fn large_file(directory: &Path) -> Option<PathBuf> {
     })
 }
 
+/// The offset of the byte that [`rot`] changes.
+const ROTTEN: u64 = 5_000_000;
+
 /// Flips a bit as a disk would, without changing the file's time.
 fn rot(directory: &Path) {
     let file = File::options().read(true).write(true).open(large_file(directory).unwrap()).unwrap();
     let time = file.metadata().unwrap().modified().unwrap();
     let mut byte = [0];
-    file.read_exact_at(&mut byte, 5_000_000).unwrap();
-    file.write_all_at(&[byte[0] ^ 1], 5_000_000).unwrap();
+    file.read_exact_at(&mut byte, ROTTEN).unwrap();
+    file.write_all_at(&[byte[0] ^ 1], ROTTEN).unwrap();
     file.set_modified(time).unwrap();
 }
 
@@ -126,4 +133,92 @@ fn a_damaged_copy_is_named_and_another_is_read() {
         let refusal = download().unwrap_err();
         assert!(refusal.contains("copy in one") && refusal.contains("fluvial verify --repair"), "{refusal}");
     }
+}
+
+/// Reads the 100 bytes at `offset` from a URL. Returns the status if that fails.
+fn range(url: &str, offset: u64) -> Result<Vec<u8>, u16> {
+    let range = format!("bytes={offset}-{}", offset + 99);
+    let response = wait_for(DEADLINE, "the server", || request("GET", url, &[("range", &range)]));
+    if response.status() == 206 { Ok(response.into_body()) } else { Err(response.status().as_u16()) }
+}
+
+// Promise: mounts/checked-ranges
+#[test]
+fn a_damaged_range_of_a_copy_is_refused_or_read_from_another_copy() {
+    // With the small tier, the file does not fit into the cache.
+    for (storages, quota) in
+        [(&["one"][..], "1Gi"), (&["one"], "1Mi"), (&["one", "two"], "1Gi"), (&["two", "one"], "1Mi")]
+    {
+        let tier = tempfile::tempdir().unwrap();
+        let tier = format!("--tier=SSD={}:{quota}", tier.path().display());
+        let (federation, large) = fleet(&["--s3-listen", "127.0.0.1:0", &tier]);
+        let (api, folder) = (&federation.api, federation.folder());
+        for storage in storages {
+            api.path_storage(storage, "a", &folder.join(storage));
+            api.run(&format!("sync set --to {storage} --wait"));
+        }
+        api.run("dataset tag set v1");
+        fs::remove_dir_all(folder.join("source")).unwrap();
+        rot(&folder.join("one"));
+        let right = |offset: u64| large[offset as usize..][..100].to_vec();
+        let at_damage = (storages.len() > 1).then(|| right(ROTTEN));
+
+        let port = free_port();
+        let mut proxy = Command::new(bed_bin("kubectl"));
+        proxy.args(["proxy", &format!("--port={port}"), "--kubeconfig"]).arg(&api.kubeconfig);
+        let _proxy = Process::start(&mut proxy, &folder.join("proxy.log"));
+        let hub = format!("http://127.0.0.1:{port}{DATASETS}/set/file?path=large");
+        for url in [hub, Settings::of(api, &["set", "--cluster=a"]).url("GET", "set/large")] {
+            assert_eq!(range(&url, ROTTEN), at_damage.clone().ok_or(409), "{storages:?} {url}");
+            assert_eq!(range(&url, 7), Ok(right(7)), "{storages:?} {url}");
+        }
+        let mount = Mounted::new(api, "set@v1", folder.join("mount"));
+        let read = |offset: u64| {
+            let mut data = vec![0; 100];
+            File::open(mount.directory.join("large")).unwrap().read_exact_at(&mut data, offset).ok().map(|()| data)
+        };
+        assert_eq!(read(ROTTEN), at_damage, "{storages:?} {quota}");
+        assert_eq!(read(7), Some(right(7)), "{storages:?} {quota}");
+        mount.end(api);
+    }
+}
+
+// Promise: mounts/range-cost
+#[test]
+fn a_checked_range_costs_one_request_for_whole_mibs_in_any_cluster() {
+    const MIB: u64 = 1 << 20;
+    let minio = Minio::start();
+    minio.create_bucket("data");
+    let proxy = Proxy::start(&minio.endpoint);
+    let up = Up::start(1, &["a", "b"]);
+    let api = &up.api;
+    let source = up.folder().join("source");
+    let files = [("single", 3 << 20), ("parts", 64 << 20), ("forgotten", 16 << 20)];
+    let files = files.map(|(name, size)| (name, tree::bytes(size as u64, size)));
+    files.iter().for_each(|(name, contents)| write(&source, name, contents));
+    api.run(&format!("dataset create set --mount {} --cluster a --wait", source.display()));
+    api.s3_storage_at("store", "a", "data", &minio, &proxy.endpoint);
+    api.run("migrate set --to store --mode move --wait");
+    fs::remove_dir_all(&source).unwrap();
+
+    // Returns the requests and the whole MiBs that a range takes from the store.
+    let cost = |cluster: &str, (name, contents): &(&str, Vec<u8>), offset: u64| {
+        let url = Settings::of(api, &["set", "--cluster", cluster]).url("GET", &format!("set/{name}"));
+        let (requests, bytes) = (proxy.requests(), proxy.bytes());
+        assert_eq!(range(&url, offset).unwrap(), contents[offset as usize..][..100]);
+        (proxy.requests() - requests, (proxy.bytes() - bytes) / MIB)
+    };
+    api.until_described("set");
+    for cluster in ["a", "b"] {
+        for file in &files[..2] {
+            // The first range also looks the object up.
+            assert_eq!(cost(cluster, file, 7), (2, 1), "{cluster} {}", file.0);
+            assert_eq!(cost(cluster, file, MIB + 7), (1, 1), "{cluster} {}", file.0);
+            assert_eq!(cost(cluster, file, 2 * MIB - 7), (1, 2), "{cluster} {}", file.0);
+        }
+    }
+    // No agent has the hashes of a copy that an earlier release wrote.
+    fs::remove_file(up.folder().join("data/members/a/blocks/range-hashes.db")).unwrap();
+    assert_eq!(cost("b", &files[2], 7), (6, 17));
+    assert_eq!(cost("b", &files[2], 9 * MIB), (1, 1));
 }

@@ -29,6 +29,7 @@ const LINES: &[(&str, &[TestIdentity], Code)] = &[
     ("AgentService/PutBlocks", AGENTS, Code::InvalidArgument),
     ("AgentService/GetBlock", AGENTS, Code::InvalidArgument),
     ("AgentService/MissingBlocks", AGENTS, Code::Ok),
+    ("AgentService/FindRangeHashes", AGENTS, Code::InvalidArgument),
     ("AgentService/Offer", AGENTS, Code::InvalidArgument),
     ("AgentService/OfferOperation", AGENTS, Code::InvalidArgument),
     ("AgentService/KeepOffers", AGENTS, Code::Ok),

@@ -54,6 +54,7 @@ impl CacheTasks {
             root: work.root.clone(),
             sources: work.sources.clone(),
             sources_may_change: work.sources_may_change,
+            reads_copy: work.reads_copy,
             fallbacks: work.fallbacks.clone(),
             relayed: work.relayed.clone(),
             through_nodes: work.sources.is_empty() && work.relayed.is_none(),
@@ -191,7 +192,11 @@ impl CacheTasks {
         let mut opened_fallbacks = Vec::new();
         for fallback in &version.fallbacks {
             match open_sources(&fallback.sources) {
-                Ok(sources) => opened_fallbacks.push(Fallback { sources, may_change: fallback.may_change }),
+                Ok(sources) => opened_fallbacks.push(Fallback {
+                    sources,
+                    may_change: fallback.may_change,
+                    is_copy: fallback.is_copy,
+                }),
                 Err(WorkError::Problem(problem)) => {
                     tracing::warn!(dataset = work.dataset.name, "a fallback is left out: {}", problem.message);
                 }
@@ -215,6 +220,7 @@ impl CacheTasks {
             aliases: version.aliases.iter().map(|alias| alias.parse()).collect::<Result<_, _>>()?,
             sources,
             sources_may_change: version.sources_may_change && !version.through_nodes,
+            reads_copy: version.reads_copy,
             fallbacks: Vec::new(),
             paths: version.paths.iter().map(|path| locate::path(path)).collect::<Result<_, _>>()?,
             pinned: work.pinned,

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use fluvial_base::file_report::FileReason;
-use fluvial_base::manifest::{Digest, Entry, File, RelativePath};
+use fluvial_base::manifest::{Entry, File, RelativePath};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
@@ -31,6 +31,7 @@ use crate::copy::state::steps::Owner;
 use crate::copy::state::verbatim;
 use crate::flow::{Load, Slot, Step};
 use crate::kept::Method;
+use crate::ranges::hash_file;
 use crate::records::listing::Listed;
 
 /// How often a multipart file that keeps changing is attempted.
@@ -419,7 +420,8 @@ impl Writer {
             return self.write_symlink(row, entry).await;
         };
         let _held = self.pass.buffered.hold();
-        let digest = self.pass.flow.time(Step::Hash, hash(data.clone(), Digest::of)).await?;
+        let store = self.pass.blocks.range_hashes();
+        let digest = self.pass.flow.time(Step::Hash, hash(data.clone(), move |data| hash_file(&store, data))).await?;
         if file.digest.is_some_and(|expected| expected != digest) {
             return Err(FileError::Changed);
         }

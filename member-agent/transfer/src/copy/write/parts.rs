@@ -10,7 +10,7 @@ use super::leased::Offered;
 use super::streamed::Part;
 use super::writer::Writer;
 use crate::TransferError;
-use crate::backend::local::LocalBackend;
+use crate::backend::local::{LocalBackend, blocking};
 use crate::backend::uploads::{MAX_COPY_WITHOUT_PARTS, UNRECORDED_COPY, UNRECORDED_UPLOAD};
 use crate::backend::{Attributes, Tag, Written};
 use crate::copy::state::buffered::deliver;
@@ -18,6 +18,7 @@ use crate::copy::state::pass::{FileError, hash, part_length};
 use crate::flow::{Load, Step};
 use crate::hashing::digest::{merge, part_value};
 use crate::kept::Method;
+use crate::ranges::hash_part;
 use crate::records::journal::{DonePart, Upload};
 use crate::records::listing::Listed;
 
@@ -87,6 +88,12 @@ impl Writer {
         if row.entry.digest().is_some_and(|expected| expected != digest) {
             return Err(FileError::Changed);
         }
+        let (store, hashes) = (self.pass.blocks.range_hashes(), part_hashes.clone());
+        blocking(move || {
+            store.put(digest.as_bytes(), &hashes);
+            Ok(())
+        })
+        .await?;
 
         // Complete the upload, unless an earlier run has done so.
         let Written { tag: target_tag, checked } = match completed_tag {
@@ -316,8 +323,9 @@ impl Writer {
 
         // Hash and write it. If the target stalls, the data is spooled to disk meanwhile.
         let _pause_token = self.pass.buffered.hold();
+        let store = self.pass.blocks.range_hashes();
         let part_hash =
-            self.pass.flow.time(Step::Hash, hash(data.clone(), move |data| part_value(offset, data))).await?;
+            self.pass.flow.time(Step::Hash, hash(data.clone(), move |data| hash_part(&store, offset, data))).await?;
         self.pass.meter.copied(length);
         let put =
             deliver(&self.pass.meter, || self.pass.target.put_part(&row.path, upload, number, offset, data.clone()));

@@ -8,9 +8,11 @@ use bytes::Bytes;
 
 use super::writer::Writer;
 use crate::backend::Download;
+use crate::backend::local::blocking;
 use crate::copy::state::pass::{FileError, version};
 use crate::flow::{Load, Step};
-use crate::hashing::digest::{part_value, subtree};
+use crate::hashing::digest::part_value;
+use crate::ranges;
 use crate::records::journal::{Done, DonePart};
 use crate::records::listing::Listed;
 
@@ -49,7 +51,8 @@ impl Writer {
         drop(slot);
         self.pass.meter.copied(part.length);
         let (values, mut receipts): (Vec<_>, Vec<_>) = chunks.map(|chunk| (chunk.value, chunk.receipt)).unzip();
-        let value = subtree(part.length, CHUNK, &values);
+        let (store, length) = (self.pass.blocks.range_hashes(), part.length);
+        let value = blocking(move || Ok(ranges::record_part(&store, length, CHUNK, &values))).await?;
         // Keep only the last receipt, because a local file returns the same one for every write.
         let receipt = receipts.pop().unwrap_or_default();
         self.record_part(part, value, receipt).await

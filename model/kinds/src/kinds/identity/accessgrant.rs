@@ -55,6 +55,10 @@ pub struct AccessGrantSpec {
     /// Additional paths in granted Storages that these namespaces may use, outside their own prefixes.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub storage_paths: Vec<GrantedPath>,
+    /// The clusters in which users' jobs on a host share its network, and so reach its local services. The grant `open`
+    /// does not include this.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub host_network: Vec<String>,
 }
 
 /// A folder with all that is below it.
@@ -183,6 +187,9 @@ impl Resource for AccessGrant {
                     format!("must ask for a label; for all of them, put * into spec.{list_field}"),
                 );
             }
+        }
+        for name in &spec.host_network {
+            validate_name(name, &spec_path.key("hostNetwork"), errors);
         }
         for (index, folder) in spec.folders.iter().enumerate() {
             let folder_field = spec_path.key("folders").index(index);

@@ -161,6 +161,7 @@ fn followed_version(followed: &Followed) -> CacheWork {
         sources: route.endpoints(),
         relayed: route.relayed.clone(),
         sources_may_change: route.may_change && (followed.is_digested || is_mirror || route.relayed.is_some()),
+        reads_copy: route.reads_copy,
         fallbacks: followed.fallbacks.clone(),
         ..CacheWork::default()
     }
@@ -169,9 +170,18 @@ fn followed_version(followed: &Followed) -> CacheWork {
 /// A partial cache assignment with the root and sources of the newest pinned version, for a cache that does not hold
 /// the current version.
 fn newest_pin(desired: &DesiredCache<'_>) -> Option<CacheWork> {
-    let PinnedVersion { root, sources, relayed, sources_may_change, fallbacks, .. } =
+    let PinnedVersion { root, sources, relayed, sources_may_change, reads_copy, fallbacks, .. } =
         desired.versions.last_key_value()?.1.pin.clone();
-    Some(CacheWork { root, sources, relayed, sources_may_change, fallbacks, only_pinned: true, ..CacheWork::default() })
+    Some(CacheWork {
+        root,
+        sources,
+        relayed,
+        sources_may_change,
+        reads_copy,
+        fallbacks,
+        only_pinned: true,
+        ..CacheWork::default()
+    })
 }
 
 /// Fills in the remaining fields of the cache assignment `main_work`, which has its root and sources already.

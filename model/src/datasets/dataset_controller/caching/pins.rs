@@ -248,6 +248,7 @@ impl<'a> Resolver<'a> {
             sources,
             relayed: route.relayed.clone(),
             sources_may_change: route.may_change,
+            reads_copy: route.reads_copy,
             fallbacks,
             ..PinnedVersion::default()
         };

@@ -32,6 +32,8 @@ pub(crate) struct Route {
     pub serving: Option<(String, WorkById)>,
     /// Whether the files that are read may have changed since the version was recorded.
     pub may_change: bool,
+    /// Whether the files are read from a copy, directly or through the relay.
+    pub reads_copy: bool,
     pub description: String,
     /// Why files that are not cached cannot be read yet.
     pub obstacle: Option<String>,
@@ -156,6 +158,7 @@ impl<'a> Routes<'a> {
             source: Some(source.clone()),
             probe: search.is_in_doubt(source).then(|| place_id(&source.endpoints)),
             may_change: may_change(source),
+            reads_copy: source.root.is_some(),
             description: format!("read from {}", source.what),
             ..Route::default()
         };
@@ -250,6 +253,7 @@ impl<'a> Routes<'a> {
             })),
             serving: Some((owner.to_owned(), WorkById(work))),
             may_change: relay.source.is_some_and(may_change),
+            reads_copy: relay.source.is_some_and(|source| source.root.is_some()),
             description: relay.describe(),
             is_broken: relay.away.is_none() && problem.is_some_and(|problem| !problem.retrying),
             obstacle: relay.absence().or(obstacle),

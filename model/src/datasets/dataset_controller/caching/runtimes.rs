@@ -51,8 +51,9 @@ pub(crate) fn plan(inputs: &Inputs<'_>, next: &mut Plan) {
             if has_primary && !in_use.contains(cluster) {
                 continue;
             }
-            let identity_problem = identity_refusal(inputs, runtime, definition, cluster);
-            match identity_problem.map_or_else(|| mounts(inputs, &next.status, definition, cluster), Err) {
+            let problem = identity_refusal(inputs, runtime, definition, cluster)
+                .or_else(|| tenant_refusal(inputs, name, cluster));
+            match problem.map_or_else(|| mounts(inputs, &next.status, definition, cluster), Err) {
                 Ok(mounts) => {
                     assign(inputs, next, cluster, runtime, definition, mounts);
                     has_primary = true;
@@ -124,6 +125,16 @@ fn identity_refusal(inputs: &Inputs<'_>, runtime: &Runtime, definition: &Definit
         return None;
     }
     lending::program_refusal(inputs.clusters.get(cluster)?, &inputs.dataset.metadata.namespace)
+}
+
+/// Why an engine without authentication may not start for the dataset's namespace; `None` if it may. An engine that
+/// already serves the dataset in the cluster goes on, because it may hold the only copy of its objects.
+fn tenant_refusal(inputs: &Inputs<'_>, engine: &str, cluster: &str) -> Option<String> {
+    let running = inputs.dataset.status.as_ref().and_then(|status| status.engine_in(cluster));
+    if running.is_some_and(|running| running.name == engine) {
+        return None;
+    }
+    engines::tenant::refusal(inputs.clusters.get(cluster)?, engine, &inputs.dataset.metadata.namespace)
 }
 
 /// What the engine mounts in a cluster, or why it cannot serve there.
@@ -250,10 +261,12 @@ mod tests {
     fn reconcile_with(dataset: &mut Dataset, runtime: &Runtime, mounted_in: &[&str], grants: &Value) -> Vec<String> {
         let loans = Arc::new(lending::Loans { grants: from_value(grants.clone()).unwrap(), ..Default::default() });
         let cluster = |name: &str| {
-            let engines = if name == "a" { Vec::new() } else { vec!["juicefs".to_owned()] };
+            let engines = if name == "a" { Vec::new() } else { vec!["juicefs".to_owned(), "vineyard".to_owned()] };
             let loans = Some(loans.clone());
             let status = Some(ClusterStatus { state: ClusterState::Ready, engines, loans, ..ClusterStatus::default() });
-            (name.to_owned(), Cluster { status, ..Cluster::new("", name, Default::default()) })
+            let mut cluster = Cluster { status, ..Cluster::new("", name, Default::default()) };
+            cluster.metadata.labels.extend((name == "c").then(|| (engines::tenant::LABEL.into(), "team".into())));
+            (name.to_owned(), cluster)
         };
         let mount = |cluster: &&str| {
             let spec = json!({ "dataset": "d", "cluster": cluster, "directory": "/m" });
@@ -332,6 +345,22 @@ mod tests {
         assert_eq!(reconcile_with(dataset, &users, &["b"], &json!([lent_on("*"), allowed])), ["c"]);
         let trusted = Runtime { is_trusted: true, ..users };
         assert_eq!(reconcile_with(dataset, &trusted, &["b"], &json!([lent_on("*")])), ["c", "b"]);
+    }
+
+    // Promise: security/one-namespace
+    #[test]
+    fn an_engine_without_authentication_starts_for_one_namespace_in_each_cluster() {
+        let runtime = Runtime::new("VineyardRuntime", "d", &json!({}));
+        let runs_in = |dataset: &mut Dataset| reconcile_with(dataset, &runtime, &["b", "c"], &json!([]));
+        let [mut default, mut team, mut other] =
+            ["default", "team", "other"].map(|namespace| Dataset::new(namespace, "d", Default::default()));
+        assert_eq!(runs_in(&mut default), ["b"]);
+        assert_eq!(runs_in(&mut team), ["c"]);
+        assert!(runs_in(&mut other).is_empty());
+        let conditions = json!(other.status)["conditions"].to_string();
+        assert!(conditions.contains("cluster label b fluvial.io/engine-namespace=other"), "{conditions}");
+        other.status = team.status;
+        assert_eq!(runs_in(&mut other), ["c"], "an engine that runs already is not stopped");
     }
 
     #[test]

@@ -26,7 +26,7 @@ use crate::{objects, output};
 const MAX_CONFLICTS: usize = 16;
 
 #[derive(Debug, Args)]
-#[command(group(ArgGroup::new("places").args(["cluster", "storage", "repository", "folder"]).required(true).multiple(true)))]
+#[command(group(ArgGroup::new("places").args(["cluster", "storage", "repository", "folder", "host_network"]).required(true).multiple(true)))]
 pub struct Arguments {
     namespace: String,
     /// A cluster that may hold its data and run its jobs: a name, KEY=VALUE for those with a label, or '*'. Can be repeated.
@@ -41,6 +41,9 @@ pub struct Arguments {
     /// A folder to read, write and mount in, and its cluster; '*:PATH' for that path on each granted cluster. Can be repeated.
     #[arg(long, value_name = "CLUSTER:PATH")]
     folder: Vec<String>,
+    /// A cluster, or '*', in which its users' jobs share the host's network and reach its local services. Can be repeated.
+    #[arg(long, value_name = "CLUSTER")]
+    host_network: Vec<String>,
     /// Take these places back instead. Work there pauses, and copies stay.
     #[arg(long)]
     undo: bool,
@@ -54,6 +57,7 @@ struct Wanted {
     repositories: Choice,
     folders: Vec<GrantedFolder>,
     storage_paths: Vec<GrantedPath>,
+    host_network: Vec<String>,
 }
 
 /// Objects of one kind, chosen by name or by label.
@@ -124,7 +128,7 @@ impl Wanted {
     /// Collects the clusters, Storages, repositories and paths that the arguments name. A folder also adds its cluster,
     /// and a Storage path adds its Storage.
     fn parse(arguments: &Arguments) -> Result<Self> {
-        let mut wanted = Self::default();
+        let mut wanted = Self { host_network: arguments.host_network.clone(), ..Self::default() };
         arguments.cluster.iter().try_for_each(|text| wanted.clusters.add(text))?;
         arguments.repository.iter().try_for_each(|text| wanted.repositories.add(text))?;
         for text in &arguments.storage {
@@ -169,6 +173,7 @@ impl Wanted {
             repositories: self.repositories.remove_from(&mut spec.repositories, &mut spec.repository_selector),
             folders: remove_all(&self.folders, &mut spec.folders),
             storage_paths: remove_all(&self.storage_paths, &mut spec.storage_paths),
+            host_network: remove_all(&self.host_network, &mut spec.host_network),
         }
     }
 
@@ -180,6 +185,7 @@ impl Wanted {
         self.repositories.move_to(&mut spec.repositories, &mut spec.repository_selector);
         move_new(&mut self.folders, &mut spec.folders);
         move_new(&mut self.storage_paths, &mut spec.storage_paths);
+        move_new(&mut self.host_network, &mut spec.host_network);
         self
     }
 }
