@@ -2,6 +2,7 @@
 //!
 //! The status of a Dataset and the SQL catalog list the copies as `homes`.
 
+pub(crate) mod archive;
 pub mod claims;
 pub(crate) mod copy_state;
 pub mod cutover;

@@ -105,7 +105,7 @@ fn roots_of(work: &Work, report: Option<&Report>, journal: &Journal) -> Result<V
         Work::Migrate(work) => {
             let previous =
                 if let Task::Mirror { previous_root, .. } = work.task() { previous_root.as_ref() } else { None };
-            work.keep().into_iter().flat_map(|keep| &keep.roots).chain(previous).collect()
+            work.kept_roots().chain(previous).collect()
         }
         _ => Vec::new(),
     };

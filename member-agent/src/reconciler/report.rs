@@ -57,6 +57,7 @@ fn reason(error: &TransferError) -> Reason {
         | TransferError::SourceChanged { .. }
         | TransferError::SourceDiffers { .. }
         | TransferError::NotKept { .. } => Reason::SourceChanged,
+        TransferError::NotSetAside { .. } => Reason::ForeignFiles,
         TransferError::DigestMismatch { .. }
         | TransferError::Unreadable { .. }
         | TransferError::TargetMismatch { .. }
@@ -254,6 +255,7 @@ pub fn copied(copied: &CopyReport, target: &Endpoint) -> MigrateReport {
             folders: Vec::new(),
             reserved: Vec::new(),
             inventory: copied.inventory.as_ref().map(inventory),
+            set_aside: copied.set_aside.clone(),
             source_users: None,
             target_user: None,
         })),

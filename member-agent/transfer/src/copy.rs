@@ -34,6 +34,7 @@ mod restored;
 mod resume;
 pub(crate) mod state;
 mod succession;
+mod undo;
 mod worker;
 mod write;
 
@@ -43,7 +44,7 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 
 pub use self::discard::{abort_uploads, discard, discard_from_shared, forget};
-pub use self::job::{CopyContext, CopyJob, CopyReport, DEFAULT_PART_SIZE, DEFAULT_STREAMS, Mode, Verify};
+pub use self::job::{CopyContext, CopyJob, CopyReport, DEFAULT_PART_SIZE, DEFAULT_STREAMS, Mode, Undo, Verify};
 pub use self::nodes::{Cluster, MESSAGE_QUEUE, Order, Replies, Reply, Settings};
 pub use self::progress::{Clock, Phase, Progress};
 pub use self::restored::Restored;

@@ -19,7 +19,7 @@ mod reader;
 
 pub(crate) use self::area::Method;
 pub use self::import::{covered_by, import};
-pub(crate) use self::keeper::Keeper;
+pub(crate) use self::keeper::{Evidence, Keeper, OldFile};
 pub use self::keeper::{Inventory, Keep};
 pub use self::lost::without_lost;
 pub use self::maintenance::maintain;

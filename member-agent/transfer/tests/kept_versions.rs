@@ -60,13 +60,18 @@ async fn only_differing_contents_are_set_aside_handed_over_and_collected() {
 
         let successor = Location { uri: format!("{}-next", other.uri), ..other.clone() };
         let base = copy(job("next", local(&source), successor.clone()), bench.context()).await.unwrap().root;
-        let taken = maintain(&permit(&area_of(&successor)).await, &[first], base, &[reader], &blocks).await.unwrap();
+        let displaced = (&bench.journal(), 0);
+        let taken =
+            maintain(&permit(&area_of(&successor)).await, &[first], base, &[reader], &blocks, displaced).await.unwrap();
         assert_eq!(taken, Inventory { bytes: LARGE + 1, versions: vec![(first, None)] });
         assert_readable(&open(first, &successor, &blocks), first, &blocks).await;
 
-        assert_eq!(maintain(&permit(&area_of(target)).await, &[second], base, &[], &blocks).await.unwrap().bytes, 2);
+        assert_eq!(
+            maintain(&permit(&area_of(target)).await, &[second], base, &[], &blocks, displaced).await.unwrap().bytes,
+            2
+        );
         assert_readable(&open(second, target, &blocks), second, &blocks).await;
-        maintain(&permit(&area_of(target)).await, &[], base, &[], &blocks).await.unwrap();
+        maintain(&permit(&area_of(target)).await, &[], base, &[], &blocks, displaced).await.unwrap();
         assert_eq!(area_of(target).open_in_place().unwrap().target_state().await.unwrap(), TargetState::Absent);
     }
 }

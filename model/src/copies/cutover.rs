@@ -14,7 +14,6 @@ use crate::endpoint::RESERVED_PATTERNS;
 use crate::kinds::dataset::Cutover;
 use crate::kinds::{DatasetCopy, DatasetStatus, Mount, Storage};
 use crate::source_filter::literal_path;
-use crate::uri::contains;
 
 /// The directories at the top of a Storage that are Fluvial's own.
 pub const RESERVED: [&str; 2] = [kept::DIRECTORY, CATALOG_DIRECTORY];
@@ -32,7 +31,7 @@ pub(crate) fn is_mirror(cutover: &Cutover, copy: &DatasetCopy) -> bool {
 /// The names of Fluvial's own directories inside a mirror at `uri`. Only a mirror that takes up its whole Storage
 /// contains them.
 pub(crate) fn reserved_in(storage: &Storage, uri: &str) -> &'static [&'static str] {
-    if contains(uri, &storage.spec.uri) { &RESERVED } else { &[] }
+    if kept::fills_storage(uri, storage) { &RESERVED } else { &[] }
 }
 
 /// Ends the cutover, so that the dataset reads the sources of its spec again. The paths that the cutover excluded from

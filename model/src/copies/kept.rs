@@ -12,12 +12,17 @@ use crate::kinds::{CopyState, DatasetCopy, DatasetStatus, Storage};
 use crate::manifest::short_hash;
 use crate::protocol::desired::Endpoint;
 use crate::protocol::report::Inventory;
-use crate::uri::Uri;
+use crate::uri::{Uri, contains};
 
-/// The directory in which a copy's replaced files are set aside. `None` for a mirror that takes up its whole Storage.
+/// The directory in which a copy's replaced files are set aside. It lies inside a mirror that [fills](fills_storage) its
+/// Storage, and beside any other copy.
 pub fn area(copy: &DatasetCopy, storage: &Storage) -> Option<Uri> {
-    let area = Uri::parse(&storage.spec.uri).ok()?.join(&format!("{DIRECTORY}/{}", area_name(copy))).ok()?;
-    (!Uri::parse(&copy.uri).ok()?.contains(&area)).then_some(area)
+    Uri::parse(&storage.spec.uri).ok()?.join(&format!("{DIRECTORY}/{}", area_name(copy))).ok()
+}
+
+/// Whether a mirror at `uri` takes up its whole Storage.
+pub(crate) fn fills_storage(uri: &str, storage: &Storage) -> bool {
+    contains(uri, &storage.spec.uri)
 }
 
 /// The name of the directory in which a copy's replaced files are set aside. It is a hash of the copy's URI and

@@ -1,6 +1,7 @@
 //! Puts the decisions for a command's sources and targets together.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use fluvial_kinds::locations::{CONTINUES, LocationRequest, REGISTERED, UMASK};
 
@@ -11,6 +12,7 @@ use super::stored::{SKIP_UNSUPPORTED, Stored, mirror_at, mirror_of_file, source_
 use super::{conflicts, paths, source, target};
 use crate::backends::FILE_NAME_OPTION;
 use crate::copies::copy_state;
+use crate::display::human_duration;
 use crate::kinds::dataset::reference::split_reference;
 use crate::kinds::{DataMigrate, Dataset, DatasetCopy, DatasetRef, MigrateMode, Storage, StorageRef};
 use crate::names::printable;
@@ -194,10 +196,13 @@ fn add_copy(inputs: &Inputs<'_>, location: &Location, plan: &mut Plan) -> Result
             plan.note(Topic::Effect, note);
         }
         if inputs.sync.is_some_and(|spec| spec.version.is_empty()) && !inputs.only_adds() && !inputs.request.dry_run {
-            plan.note(
-                Topic::Effect,
-                "later syncs copy deletions too; `fluvial protect` keeps earlier versions".to_owned(),
-            );
+            let seconds = inputs.sync.map_or(0, |spec| spec.action().mirror().keep_seconds);
+            let undoing = if seconds > 0 {
+                format!("`fluvial restore` undoes that for {}", human_duration(Duration::from_secs(seconds.into())))
+            } else {
+                "with --keep 0, they cannot be undone".to_owned()
+            };
+            plan.note(Topic::Effect, format!("later syncs copy deletions too; {undoing}"));
         }
     }
     if let Some(rule) = conflicts::rule_that_reads(inputs, location).filter(|_| inputs.sync.is_some()) {

@@ -5,6 +5,7 @@ use fluvial_kinds::locations::{LocationRequest, is_registered};
 use super::context::{Argument, Location, Resolved};
 use super::probed::Probed;
 use crate::claim::DIRECTORY;
+use crate::copies::archive;
 use crate::kinds::{DataEnd, DataMigrateSpec, DataMigrateStatus, DatasetRef, MigrateMode, Storage, StorageRef};
 use crate::quoting::shell_word;
 use crate::reason::Reason;
@@ -14,7 +15,7 @@ use crate::uri::Uri;
 /// Adds the names of the command's datasets and Storages, and the paths of its copies, to the user's settings.
 ///
 /// # Errors
-/// If a source names a version, or a copy would leave no room for restore points beside it.
+/// If a source names a version, a copy would leave no room for restore points beside it, or a target is an archive.
 pub fn complete(mut change: RuleChange, request: &LocationRequest, resolved: &Resolved) -> Result<RuleChange, String> {
     if let Some(version) = request.sources.iter().find(|source| source.contains('@') && !source.contains("://")) {
         return Err(format!("{version} must be a name alone: a rule keeps the current version and all tagged ones"));
@@ -31,6 +32,12 @@ pub fn complete(mut change: RuleChange, request: &LocationRequest, resolved: &Re
             return Err(format!(
                 "a rule keeps its restore points beside the copy; nothing can be written beside {uri}, {advice}"
             ));
+        }
+        let uri = Uri::parse(&storage.spec.uri).and_then(|top| top.join(path)).map(|uri| uri.to_string());
+        for dataset in &resolved.datasets {
+            let copies = dataset.status.iter().flat_map(|status| &status.homes).filter(|copy| copy.is_in(storage));
+            let mut copies = copies.filter(|copy| path.is_empty() || uri.as_ref().is_ok_and(|uri| copy.uri == *uri));
+            copies.find_map(|copy| archive::refusal(dataset, copy)).map_or(Ok(()), Err)?;
         }
         let choice = change.storages.get_or_insert_default();
         choice.names.push(storage.metadata.name.clone());

@@ -41,6 +41,7 @@ mod selection;
 mod space;
 mod start;
 mod synced_claims;
+mod undo;
 
 /// Reconciles a DataMigrate once: tracks its assigned pass or begins the next one, and returns the new statuses and
 /// assignments.

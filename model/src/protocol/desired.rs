@@ -30,7 +30,7 @@ pub use self::comparison::Comparison;
 pub use self::contents::{ContentsTask, ContentsWork};
 pub use self::copies::{
     Allowance, ClaimWork, DescribeWork, Keep, KeepWork, LocationPass, MigrateWork, Pass, Relay, Relocation, RemoveWork,
-    ServeWork, ServedCache, Task,
+    ServeWork, ServedCache, Task, Undo,
 };
 pub use self::fallback::Fallback;
 pub use self::follows::Follows;
@@ -566,7 +566,7 @@ impl Work {
     /// The directory with the files of a copy's earlier versions, if the work uses it in addition to its target.
     pub fn target_area(&self) -> Option<&Uri> {
         match self.underlying() {
-            Self::Migrate(w) => w.keep().map(|keep| &keep.area),
+            Self::Migrate(w) => w.area(),
             Self::Remove(w) => w.area.as_ref(),
             Self::Keep(w) => Some(&w.area.uri),
             _ => None,

@@ -27,7 +27,7 @@ use crate::kinds::dataset::history::KnownDigests;
 use crate::kinds::{NodeUsage, Progress, SnapshotInfo};
 use crate::manifest::Digest;
 use crate::reason::Reason;
-use crate::transfer::{Changes, Limit, PassTimes, Traffic};
+use crate::transfer::{Changes, Limit, PassTimes, SetAside, Traffic};
 
 /// The key prefix of all reports.
 pub const REPORTS: &str = "/reports/";
@@ -279,6 +279,7 @@ pub struct PassResult {
     pub traffic: Option<Traffic>,
     pub files: Summary,
     pub stopped_by: Option<Limit>,
+    pub set_aside: SetAside,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub times: Option<PassTimes>,
     /// The root that a scan of the same files would find. The blocks of that manifest are not stored.

@@ -362,6 +362,8 @@ class Pass:
         extra += [path for path in files(self.now.target) if path in self.wanted and self._may_lack(path)]
         if self.command == "rule" and (extra or lacking) and "if it is damage" in self.outcome.message:
             return True
+        if self.command == "rule" and self.pair.extra and "a rule would remove that for good" in self.outcome.message:
+            return True
         # A directory whose name is not UTF-8 is not listed, so it is unknown whether a filter selects anything in it.
         is_unlisted = any(path.endswith("/") and not is_text(path) for path in self.now.source)
         causes = {

@@ -112,6 +112,8 @@ class Pair:
         self.retagged: set[str] = set()
         # What only the target had after the last pass.
         self.extra: set[str] = set()
+        # What syncs have replaced or removed at the target, until the test has asked for it.
+        self.taken: list[tuple[str, Entry]] = []
         # What the last pass has copied, if it was complete.
         self.copied: Entries | None = None
         # The source at the cutover.

@@ -17,7 +17,7 @@ from ..run import Record, Run
 from ..s3 import Minio
 from ..steps.base import NotApplicableError, require
 from ..world import ViolationError
-from . import entries, mishaps
+from . import earlier, entries, mishaps
 from .judges import FILTERS, Comparison, Difference, select
 from .limits import is_hadoop_marker
 from .oracle import Pass, as_reported, broken, changed, changed_contents, covers, files, is_reported
@@ -50,6 +50,7 @@ class Session:
     def judge(self, ended: Pass) -> str:
         """Checks a pass, and returns its error if it has failed."""
         self.check(ended.violations())
+        self.check(earlier.violations(ended))
         ended.remember()
         return "" if ended.outcome.ok else ended.outcome.message
 
@@ -420,11 +421,11 @@ class Upgrade(Step):
 
     def run(self, session: Session) -> str:
         pair = session.pair
-        earlier = session.runner.earlier
-        if not earlier or pair.has_started:
+        program = session.runner.earlier
+        if not program or pair.has_started:
             raise NotApplicableError
-        pair.fleet.program = earlier
-        pair.fleet.hub.command = [str(earlier), *pair.fleet.hub.command[1:]]
+        pair.fleet.program = program
+        pair.fleet.hub.command = [str(program), *pair.fleet.hub.command[1:]]
         _, options = session.ready_to_copy(Options())
         tagged = self._sync_with_earlier(pair, options)
         dataset = json.loads(pair.fleet.must("query", "--output=json", "select name from datasets"))[0]["name"]

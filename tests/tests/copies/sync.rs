@@ -23,6 +23,7 @@ mod rules;
 mod server_side;
 mod tables;
 mod through;
+mod undo;
 mod versions;
 mod volumes;
 mod writers;

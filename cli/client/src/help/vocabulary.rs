@@ -90,6 +90,7 @@ pub(super) const SWITCHES: &[(&str, Meaning)] = &[
         "-u --update --ignore-existing --no-overwrite --immutable",
         Missing("a file that differs is replaced; --keep-foreign stops instead if Fluvial did not write it"),
     ),
+    ("--backup", Needless("replaced and removed files are kept for a week; `fluvial restore` gets one back")),
     ("--summarize", Is("--total")),
     ("-s -sh -hs", Needless("that is the default")),
     ("--one-way", Missing("'fluvial sync A --to B --no-delete --dry-run' lists what B lacks")),

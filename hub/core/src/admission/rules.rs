@@ -113,7 +113,8 @@ async fn shortened(
         let rules = status.protection.iter().flat_map(|protection| &protection.rules).map(|state| &state.rule);
         let other_rules: Vec<String> =
             rules.filter(|other| !other.is_empty() && **other != rule.metadata.name).cloned().collect();
-        let points = status.restore_points().filter_map(|version| version.restore_point);
+        let points =
+            status.versions.iter().filter_map(|version| version.restore_point.filter(|point| point.kept_for.is_rule()));
         for point in points.filter(|point| point.superseded_time.is_some() && point.keep_seconds > keep_seconds) {
             let group = groups.entry(other_rules.clone()).or_default();
             group.points += 1;

@@ -107,6 +107,13 @@ pub(super) fn update(
     work.allowance = limit.map(|limit| {
         Box::new(copies::allow(&Usage { limit, stored: stored_bytes, reserved: reserved_bytes }, request))
     });
+    // The files that a sync keeps so that it can be undone get only the space that the copy itself leaves.
+    let undo = work.pass.as_mut().and_then(|pass| pass.undo.as_mut());
+    if let Some((undo, limit)) = undo.zip(limit) {
+        let room =
+            (limit.bytes.saturating_add(request.before)).saturating_sub(stored_bytes + reserved_bytes + request.after);
+        undo.room = Some(undo.room.map_or(room, |other| other.min(room)));
+    }
     let must_wait = work
         .allowance
         .as_ref()

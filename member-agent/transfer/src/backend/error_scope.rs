@@ -35,7 +35,7 @@ impl TransferError {
         const CODES: [&str; 6] =
             ["KeyTooLong", "ObjectName", "ResourceName", "TooLarge", "AsDirectory", "ParentIsObject"];
         match self {
-            Self::BadEntry { .. } => true,
+            Self::BadEntry { .. } | Self::NotSetAside { .. } => true,
             Self::Refused { code, advice, .. } => {
                 ["NotADirectory", "DirectoryNotEmpty", "BlobArchived"].contains(&code.as_str())
                     || [LOCKED, REPLACING, UNPACKED].contains(advice)

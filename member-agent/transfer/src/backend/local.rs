@@ -203,6 +203,13 @@ impl LocalBackend {
         .await
     }
 
+    /// How many more bytes the directory's file system takes from a user without privileges.
+    pub(crate) async fn free_bytes(&self) -> Result<u64, TransferError> {
+        let disk = self.run("stat", &RelativePath::root(), |_, root| Ok(nix::sys::statvfs::statvfs(root)?)).await?;
+        // A file system without a size, as many in FUSE, reports zeros.
+        Ok(if disk.blocks() == 0 { u64::MAX } else { disk.blocks_available().saturating_mul(disk.fragment_size()) })
+    }
+
     /// Feeds a range of the version `tag` of a file to `hasher`, without holding the range in memory. Stops early at
     /// the end of the file.
     pub(crate) async fn hash(

@@ -9,7 +9,7 @@ use fluvial_base::copy_options::CopyOptions;
 use fluvial_base::file_report::Summary;
 use fluvial_base::manifest::{RelativePath, Root, Totals};
 use fluvial_base::source_filter::SourceFilter;
-use fluvial_base::transfer::{Changes, Limit, MirrorRules, PassTimes, Traffic};
+use fluvial_base::transfer::{Changes, Limit, MirrorRules, PassTimes, SetAside, Traffic};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -92,6 +92,20 @@ impl Mode {
     }
 }
 
+/// How a pass keeps what it replaces or removes, so that it can be undone.
+#[derive(Debug, Clone, Default)]
+pub struct Undo {
+    /// Those roots in [`CopyJob::keep`] that are kept only for undoing passes. Unlike the others, they may lose a file that
+    /// cannot be saved.
+    pub roots: Vec<Root>,
+    /// The last run whose [displaced](SetAside::displaced) files the hub has recorded.
+    pub recorded_run: u32,
+    /// How many bytes may be set aside, if a capacity or a quota limits them.
+    pub room: Option<u64>,
+    /// Whether the user allows replacing other people's files even if they cannot be saved.
+    pub may_lose_foreign: bool,
+}
+
 /// What to copy.
 #[derive(Debug, Clone)]
 pub struct CopyJob {
@@ -156,6 +170,8 @@ pub struct CopyJob {
     pub max_bytes: Option<u64>,
     /// The earlier versions that a mirror must keep readable. A check verifies them too.
     pub keep: Option<Keep>,
+    /// Set if a mirror's pass keeps everything that it replaces or removes, in the area of `keep`.
+    pub undo: Option<Undo>,
     /// Keeps the listings even of a small mirror, so that the next pass can use `changed_prefixes`.
     pub keeps_listings: bool,
     /// If not empty, the sources have changed since the mirror's last pass only at paths that begin with one of these
@@ -193,6 +209,7 @@ impl CopyJob {
             sampler: None,
             max_bytes: None,
             keep: None,
+            undo: None,
             keeps_listings: false,
             changed_prefixes: Vec::new(),
         }
@@ -368,6 +385,9 @@ pub struct CopyReport {
     /// anything.
     #[serde(default)]
     pub inventory: Option<Inventory>,
+    /// What [`CopyJob::undo`] has kept beside the versions, and what it could not keep.
+    #[serde(default)]
+    pub set_aside: SetAside,
 }
 
 impl CopyReport {

@@ -19,7 +19,7 @@ use super::state::steps::Steps;
 use super::write::spool::clear_spool;
 use super::write::writer::Writer;
 use super::write::{self, ahead, archived, commits};
-use super::{prove, remove};
+use super::{prove, remove, undo};
 use crate::TransferError;
 use crate::gate::Permit;
 
@@ -100,6 +100,7 @@ async fn after_listing(
 
     // Claim the target, and carry out the plan.
     let permit = ownership.claim(plan.intent).await?;
+    Box::pin(undo::check_room(&pass, &plan.changes, &plan.traffic)).await?;
     let apply = |writer| write_and_remove(run, writer, permit, plan, has_written_ahead);
     let applied = Writer::run(run, &pass, None, apply).await?;
     if run.job.mode == Mode::Check {

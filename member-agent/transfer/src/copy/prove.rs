@@ -11,7 +11,7 @@ use fluvial_base::manifest::{Entry, RelativePath};
 
 use self::verify::Verified;
 use super::job::Mode;
-use super::list::ends::{MAX_LOOKUPS, list_target, refreshed};
+use super::list::ends::{MAX_LOOKUPS, hide_kept_files, list_target, refreshed};
 use super::progress::Phase;
 use super::state::listings::listing_file;
 use super::state::pass::Pass;
@@ -41,6 +41,7 @@ pub(super) async fn prove(
     pass.meter.phase(Phase::Verifying);
     let at_target = if has_steps { Box::pin(list_after_steps(pass)).await? } else { pass.at_target.clone() };
     pass.blocking(move |pass| {
+        hide_kept_files(&pass.job, &pass.listing, &at_target)?;
         let verified = verify::manifest(pass, last_pass, &at_target, is_complete)?;
         // Forget the recorded intents to write paths that turn out not to exist at the target.
         pass.journal.retain_intents(&pass.job.id, |path| !matches!(at_target.get(path), Ok(None)))?;

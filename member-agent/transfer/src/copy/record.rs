@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use fluvial_base::archive::Restores;
 use fluvial_base::file_report::FileReason;
 use fluvial_base::manifest::{Aspect, Built, Change, File, Item, RelativePath, Root, TreeBuilder, diff, lookup};
-use fluvial_base::transfer::{Changes, Limit, Traffic};
+use fluvial_base::transfer::{Changes, Limit, SetAside, Traffic};
 
 use super::attributes::{locks, owners};
 use super::job::{CopyReport, Mode};
@@ -16,6 +16,7 @@ use super::plan::{Plan, foreign_in_tables, sample};
 use super::progress::Phase;
 use super::prove::{Proof, account};
 use super::state::pass::Pass;
+use super::undo;
 use super::write::directories;
 use crate::TransferError;
 use crate::error::NAMED_PATHS;
@@ -89,7 +90,9 @@ pub(super) async fn record(
         report.files = pass.blocking(|pass| pass.listing.store_report_with_changes(&pass.blocks)).await?;
     }
     // If the target has changed, find out which of its earlier versions are still complete.
-    if has_written || matches!(job.mode, Mode::Mirror { previous, .. } if previous != Some(report.root)) {
+    report.set_aside = pass.blocking(undo::set_aside).await?;
+    let has_new_root = matches!(job.mode, Mode::Mirror { previous, .. } if previous != Some(report.root));
+    if has_written || has_new_root || !report.set_aside.displaced.is_empty() {
         Box::pin(check_kept(pass, Some(report.root), &mut report)).await?;
     }
 
@@ -120,8 +123,11 @@ fn warn_unless_kept(kept: Result<(), TransferError>) {
 /// Also sets `has_rewrites` if the pass wrote a file with the path, size and time of a kept file but other contents.
 async fn check_kept(pass: &Pass, root: Option<Root>, report: &mut CopyReport) -> Result<(), TransferError> {
     let (job, Some((keeper, root))) = (&pass.job, pass.keeper.as_ref().zip(root)) else { return Ok(()) };
+    if keeper.roots.is_empty() && report.set_aside.displaced.is_empty() {
+        return Ok(());
+    }
     let area_listing = keeper.list().await?;
-    report.inventory = Some(keeper.inventory(&*pass.target, &area_listing, root, job.mode == Mode::Check).await?);
+    report.inventory = Some(undo::inventory(pass, keeper, &area_listing, root).await?);
     let Mode::Mirror { previous: Some(previous_root), .. } = job.mode else { return Ok(()) };
     let Some(path) = keeper.first_rewritten(&area_listing, root, previous_root).await? else { return Ok(()) };
     report.has_rewrites = true;
@@ -185,6 +191,7 @@ fn report(
         foreign: foreign_files.into_iter().map(|file| file.path).collect(),
         different: different_files.into_iter().map(|file| file.path).collect(),
         inventory: None,
+        set_aside: SetAside::default(),
     })
 }
 

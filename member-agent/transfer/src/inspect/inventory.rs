@@ -15,7 +15,7 @@ use fluvial_base::manifest::{
 use crate::backend::Detail;
 use crate::backend::local::blocking;
 use crate::gate::claims;
-use crate::kept::{Inventory, Keep, Keeper};
+use crate::kept::{Evidence, Inventory, Keep, Keeper};
 use crate::records::description::{self, CATALOG, Series, below};
 use crate::records::listing::{Listed, Listing, OpenMount, for_each_file};
 use crate::{BlockStore, Location, TransferError};
@@ -199,7 +199,7 @@ pub async fn compare(
     .await?;
     let keep = Keep { area: below(storage, &format!("{DIRECTORY}/{area}")), roots: kept_roots.to_vec() };
     let keeper = Keeper::open(&keep, blocks)?;
-    let inventory = keeper.inventory(&*backend, &keeper.list().await?, root, false).await?;
+    let inventory = keeper.inventory(kept_roots, &*backend, &keeper.list().await?, root, Evidence::Listing).await?;
     Ok(Findings { differing: first_difference, inventory })
 }
 

@@ -19,7 +19,7 @@ const SCHEMA: &str = "
 
 /// The keys (names in the area of kept files) of the files that the kept versions have at one path.
 #[derive(Default)]
-pub(super) struct Needed {
+pub(crate) struct Needed {
     pub(super) digests: Vec<Digest>,
     /// The keys of the files that have no digest.
     pub(super) others: Vec<Digest>,

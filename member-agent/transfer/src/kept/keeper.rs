@@ -9,8 +9,8 @@ use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Mutex, MutexGuard, OnceCell};
 
-use super::area::{Area, Method, Wanted, file_at};
-use super::index::{Index, has_other_contents};
+use super::area::{Area, Method, Wanted, file_at, is_gone};
+use super::index::{Index, Needed, has_other_contents};
 use crate::backend::damage::read_or_blame_file;
 use crate::backend::local::blocking;
 use crate::backend::{Found, StorageBackend, Tag};
@@ -32,6 +32,20 @@ pub struct Keep {
     pub roots: Vec<Root>,
 }
 
+/// A file of a copy that a pass is about to replace, rename or remove.
+#[derive(Clone, Copy)]
+pub(crate) struct OldFile<'a> {
+    pub(crate) copy: &'a dyn StorageBackend,
+    pub(crate) path: &'a RelativePath,
+    /// The journal's record of the file.
+    pub(crate) record: Option<&'a DoneFile>,
+    /// Whether the digest in `record` counts if the file has not changed since. Otherwise the file is read.
+    pub(crate) is_trusted: bool,
+    /// The digest of the file that takes its place, if known.
+    pub(crate) replacement: Option<Digest>,
+    pub(crate) method: Method,
+}
+
 /// The result of checking which kept versions a copy and its area still have.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Inventory {
@@ -41,11 +55,30 @@ pub struct Inventory {
     pub versions: Vec<(Root, Option<String>)>,
 }
 
+/// What shows that a file of a kept version is still there. In any case, a file that the copy has counts once it is read.
+#[derive(Clone, Copy)]
+pub(crate) enum Evidence<'a> {
+    /// The saved file is read.
+    Contents,
+    /// The area's listing has it.
+    Listing,
+    /// The area's listing has it, or this function knows that the copy has it.
+    Records(&'a (dyn Fn(&Listed) -> Result<bool, TransferError> + Sync)),
+}
+
+impl OldFile<'_> {
+    /// Describes the file that the copy has now. An intact record is preferred, because it may include the digest.
+    fn described(&self, found: &Found) -> Option<File> {
+        let intact_record = self.record.filter(|done| self.is_trusted && done.target_tag == found.tag);
+        if let Entry::File(file) = *intact_record.map_or(&found.entry, |done| &done.entry) { Some(file) } else { None }
+    }
+}
+
 /// Saves and checks the files in a copy's area of kept files, for the duration of one run.
 pub(crate) struct Keeper {
     pub(super) area: Area,
     pub(super) index: Arc<Index>,
-    roots: Vec<Root>,
+    pub(crate) roots: Vec<Root>,
     indexed: OnceCell<()>,
     lookups: AtomicUsize,
     /// A listing of the saved files, taken at the first call of [`Self::has_other_object`] and never refreshed.
@@ -98,6 +131,9 @@ impl Keeper {
         file: File,
         tag: &Tag,
     ) -> Result<bool, TransferError> {
+        if self.roots.is_empty() {
+            return Ok(false);
+        }
         let list = async || self.area.list(&self.index.scratch_file("area-before")).await;
         let stored = self.listed.get_or_try_init(list).await?.get(&Wanted::at(path, file).name())?;
         Ok(stored.is_some_and(|stored| stored.tag != *tag))
@@ -130,70 +166,108 @@ impl Keeper {
         self.first_missing(root, base, is_unique).await
     }
 
-    /// Saves the copy's file at `path` in the area of kept files, if a kept version needs it and its `replacement` has
-    /// other contents.
-    ///
-    /// The file's digest is taken from `record` if that `is_trusted` and the file has not changed since.
-    /// Otherwise the file is read.
-    pub(crate) async fn set_aside(
-        &self,
-        copy: &dyn StorageBackend,
-        path: &RelativePath,
-        (record, is_trusted): (Option<DoneFile>, bool),
-        replacement: Option<Digest>,
-        method: Method,
-    ) -> Result<(), TransferError> {
-        // Find the contents that kept versions need at this path. After many lookups, an index is used instead.
-        let mut needed_contents = if self.lookups.fetch_add(self.roots.len(), Ordering::Relaxed) < MAX_LOOKUPS {
-            let index = self.index.clone();
-            let roots = self.roots.clone();
-            let path = path.clone();
-            blocking(move || index.look_up(&roots, &path)).await?
-        } else {
-            self.index_versions().await?;
-            self.index.needed_at(path)?
-        };
-        needed_contents.digests.retain(|digest| Some(*digest) != replacement);
-        if needed_contents.digests.is_empty() && needed_contents.others.is_empty() {
+    /// Returns the contents that the kept versions have at a path. After many lookups, an index is used instead.
+    pub(crate) async fn needed_at(&self, path: &RelativePath) -> Result<Needed, TransferError> {
+        if self.lookups.fetch_add(self.roots.len(), Ordering::Relaxed) < MAX_LOOKUPS {
+            return self.needed_by(self.roots.clone(), path).await;
+        }
+        self.index_versions().await?;
+        self.index.needed_at(path)
+    }
+
+    /// Returns the contents that these versions have at a path.
+    pub(crate) async fn needed_by(&self, roots: Vec<Root>, path: &RelativePath) -> Result<Needed, TransferError> {
+        let index = self.index.clone();
+        let path = path.clone();
+        blocking(move || index.look_up(&roots, &path)).await
+    }
+
+    /// Saves a file in the area of kept files, if it has `needed` contents and its replacement has others.
+    pub(crate) async fn set_aside(&self, old: OldFile<'_>, mut needed: Needed) -> Result<(), TransferError> {
+        needed.digests.retain(|digest| Some(*digest) != old.replacement);
+        if needed.digests.is_empty() && needed.others.is_empty() {
             return Ok(());
         }
-        // Find out what the copy has at the path. An intact record is preferred, because it may include the digest.
-        let Some(current_file) = file_at(copy, path).await? else { return Ok(()) };
-        let intact_record = record.as_ref().filter(|done| is_trusted && done.target_tag == current_file.tag);
-        let Entry::File(file) = *intact_record.map_or(&current_file.entry, |done| &done.entry) else { return Ok(()) };
-        // Save the file for the versions that know it only by its path, size and time.
-        let undigested = Wanted::at(path, File { digest: None, ..file });
-        if needed_contents.others.contains(&undigested.key)
-            && !self.is_foreign(copy, &current_file, record.as_ref()).await?
-        {
-            let _lock = self.lock(undigested.key).await;
-            // The copy may by now have other contents with the same size and time. They must not replace the contents
-            // that the area already has.
-            let saved_file = file_at(&*self.area.backend, &undigested.name()).await?;
-            if saved_file.is_none_or(|saved_file| saved_file.entry.totals().bytes != file.size) {
-                self.area.store(copy, &current_file, undigested, Method::Copy).await?;
+        let Some(found) = file_at(old.copy, old.path).await? else { return Ok(()) };
+        self.save_undigested(old, &found, &needed).await?;
+        if needed.digests.is_empty() {
+            return Ok(());
+        }
+        match self.with_digest(old, &found).await {
+            Ok(Some(file)) if file.digest.is_some_and(|digest| needed.digests.contains(&digest)) => {
+                self.save(old, &found, file).await
             }
+            // An unreadable file is not saved, because the pass must be able to replace a damaged file.
+            Ok(_) | Err(TransferError::Unreadable { .. }) => Ok(()),
+            Err(error) => Err(error),
         }
-        if needed_contents.digests.is_empty() {
-            return Ok(());
+    }
+
+    /// Saves a file in the area of kept files unless its replacement has the same contents, whether or not they are
+    /// `needed`. If they are not, returns its entry, as it does for every link and empty file.
+    pub(crate) async fn set_aside_any(&self, old: OldFile<'_>, needed: Needed) -> Result<Option<Entry>, TransferError> {
+        let found = match old.copy.stat(old.path).await {
+            Err(error) if is_gone(&error) => return Ok(None),
+            found => found?,
+        };
+        if !matches!(found.entry, Entry::File(_)) {
+            return Ok(Some(found.entry).filter(|entry| !entry.is_directory()));
         }
-        // Save the file for the versions that know it by its digest.
+        let is_saved = self.save_undigested(old, &found, &needed).await?;
+        if is_saved && needed.digests.is_empty() {
+            return Ok(None);
+        }
+        let file = self.with_digest(old, &found).await?.filter(|file| file.digest != old.replacement);
+        let Some(file) = file else { return Ok(None) };
+        let is_needed = file.digest.is_some_and(|digest| needed.digests.contains(&digest));
+        if file.size > 0 && (is_needed || !is_saved) {
+            self.save(old, &found, file).await?;
+        }
+        Ok((!is_needed && !is_saved).then_some(Entry::File(file)))
+    }
+
+    /// Saves a file for the versions that know it only by its path, size and time. Returns whether there are any.
+    async fn save_undigested(&self, old: OldFile<'_>, found: &Found, needed: &Needed) -> Result<bool, TransferError> {
+        let Some(file) = old.described(found) else { return Ok(false) };
+        let undigested = Wanted::at(old.path, File { digest: None, ..file });
+        if !needed.others.contains(&undigested.key) || self.is_foreign(old.copy, found, old.record).await? {
+            return Ok(false);
+        }
+        let _lock = self.lock(undigested.key).await;
+        // The copy may by now have other contents with the same size and time. They must not replace the contents that
+        // the area already has.
+        let saved_file = file_at(&*self.area.backend, &undigested.name()).await?;
+        if saved_file.is_none_or(|saved_file| saved_file.entry.totals().bytes != file.size) {
+            self.area.store(old.copy, found, undigested, Method::Copy).await?;
+        }
+        Ok(true)
+    }
+
+    /// Returns a file with its digest, for which it is read unless the journal has it. `None` for a link.
+    async fn with_digest(&self, old: OldFile<'_>, found: &Found) -> Result<Option<File>, TransferError> {
+        let Some(file) = old.described(found) else { return Ok(None) };
         let digest = match file.digest {
             Some(digest) => digest,
-            None => match read_or_blame_file(copy, path, Vec::new, || self.area.digest(copy, &current_file)).await {
-                // An unreadable file is not saved, because the pass must be able to replace a damaged file.
-                Err(TransferError::Unreadable { .. }) => return Ok(()),
-                digest => digest?,
-            },
+            None => read_or_blame_file(old.copy, old.path, Vec::new, || self.area.digest(old.copy, found)).await?,
         };
-        let _lock = self.lock(digest).await;
-        if needed_contents.digests.contains(&digest) && !self.index.is_stored(digest)? {
-            self.area
-                .store(copy, &current_file, Wanted::at(path, File { digest: Some(digest), ..file }), method)
-                .await?;
-            self.index.set_stored(digest)?;
+        Ok(Some(File { digest: Some(digest), ..file }))
+    }
+
+    /// Saves a file under its digest, unless this run has saved equal contents.
+    async fn save(&self, old: OldFile<'_>, found: &Found, file: File) -> Result<(), TransferError> {
+        let wanted = Wanted::at(old.path, file);
+        let _lock = self.lock(wanted.key).await;
+        if !self.index.is_stored(wanted.key)? {
+            self.area.store(old.copy, found, wanted, old.method).await?;
+            self.index.set_stored(wanted.key)?;
         }
         Ok(())
+    }
+
+    /// Whether another writer has replaced a file since the journal recorded it.
+    pub(crate) async fn is_rewritten(&self, old: OldFile<'_>) -> Result<bool, TransferError> {
+        let Some(found) = file_at(old.copy, old.path).await? else { return Ok(false) };
+        self.is_foreign(old.copy, &found, old.record).await
     }
 
     /// Whether another writer has replaced the copy's file since it was `recorded`, even if its size and time are the
@@ -264,17 +338,18 @@ impl Keeper {
         Ok(None)
     }
 
-    /// Checks which kept versions are still complete, and measures the area of kept files.
+    /// Checks which of the kept versions `roots` are still complete, and measures the area of kept files.
     ///
-    /// Only the files in which a version differs from `base`, the copy's manifest, are checked. The area's files are
-    /// read if `reads_files` is set, and otherwise only looked up in `area_listing`.
+    /// Only the files in which a version differs from `base`, the copy's manifest, are checked.
     pub(crate) async fn inventory(
         &self,
+        roots: &[Root],
         copy: &dyn StorageBackend,
         area_listing: &Listing,
         base: Root,
-        reads_files: bool,
+        evidence: Evidence<'_>,
     ) -> Result<Inventory, TransferError> {
+        let reads_files = matches!(evidence, Evidence::Contents);
         let is_present = |row: Listed, wanted: Wanted| {
             async move {
                 let _lock = self.lock(wanted.key).await;
@@ -283,12 +358,13 @@ impl Keeper {
                 // If the area lacks the file, look in the copy too. After an incomplete pass, the copy may still have
                 // files that its manifest leaves out.
                 Ok((is_listed && (!reads_files || self.has_verified(wanted).await?))
+                    || matches!(evidence, Evidence::Records(is_in_copy) if is_in_copy(&row)?)
                     || self.area.verified(copy, &row.path, &wanted.file).await?.is_some())
             }
             .boxed()
         };
         let mut versions = Vec::new();
-        for root in &self.roots {
+        for root in roots {
             versions.push((*root, self.first_missing(*root, base, is_present).await?));
         }
         Ok(Inventory { bytes: area_listing.sums()?.bytes, versions })

@@ -12,13 +12,16 @@ use super::reader::KeptVersion;
 use crate::backend::local::blocking;
 use crate::gate::Permit;
 use crate::records::listing::Listed;
-use crate::{BlockStore, TransferError};
+use crate::{BlockStore, Journal, TransferError};
 
 /// Removes the saved files that no version in `roots` needs from the area of kept files that `permit` covers, and then
 /// imports versions from other copies.
 ///
 /// Of each version in `imports`, only the files that differ from `base`, the copy's current manifest, are added. The
 /// returned inventory describes the imports.
+///
+/// The files that an interrupted pass has displaced stay too. They are in the `journal`, under a later run than
+/// `recorded_run`.
 ///
 /// # Errors
 /// Backend errors, or a missing block. The same call resumes.
@@ -28,16 +31,18 @@ pub fn maintain<'a>(
     base: Root,
     imports: &'a [KeptVersion],
     blocks: &'a BlockStore,
+    (journal, recorded_run): (&'a Journal, u32),
 ) -> BoxFuture<'a, Result<Inventory, TransferError>> {
     async move {
         let keep = &Keep { area: permit.target().clone(), roots: roots.to_vec() };
         let keeper = &Keeper::open(keep, blocks)?;
         // The result is unused. The call waits until the backend calls left by an abandoned run have ended.
         keeper.area.backend.target_state().await?;
-        if keep.roots.is_empty() {
+        let area_name = keep.area.redacted();
+        if journal.displacing_runs(&area_name, recorded_run)?.is_empty() && keep.roots.is_empty() {
             return keeper.area.backend.remove_all().await.map(|()| Inventory::default());
         }
-        collect_garbage(keeper).await?;
+        collect_garbage(keeper, journal, &area_name).await?;
         let mut versions = Vec::new();
         for from in imports {
             let has = |row: Listed, wanted| import(keeper, from, row.path, wanted).boxed();
@@ -51,17 +56,18 @@ pub fn maintain<'a>(
 
 /// Removes the area's files that no kept version has. A needed file stays even if the copy should have it too, because
 /// nobody has verified the copy's file.
-async fn collect_garbage(keeper: &Keeper) -> Result<(), TransferError> {
+async fn collect_garbage(keeper: &Keeper, journal: &Journal, area_name: &str) -> Result<(), TransferError> {
     let area_listing = keeper.list().await?;
     let area = &keeper.area.backend;
     let mut page = area_listing.page(None)?;
     while let Some(last_path) = page.last().map(|row| row.path.clone()) {
         keeper.index_versions().await?;
-        let index = keeper.index.clone();
+        let (index, journal, area_name) = (keeper.index.clone(), journal.clone(), area_name.to_owned());
         let unneeded_names = blocking(move || {
             let mut names = Vec::new();
             for digest in page.iter().filter_map(|row| row.path.as_str().parse().ok()) {
-                names.extend((!index.is_needed(digest)?).then(|| name_of(digest)));
+                let stays = index.is_needed(digest)? || journal.is_displaced(&area_name, digest)?;
+                names.extend((!stays).then(|| name_of(digest)));
             }
             Ok(names)
         })

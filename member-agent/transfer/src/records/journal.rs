@@ -7,6 +7,7 @@
 mod accounting;
 mod backup;
 mod claims;
+mod displaced;
 pub(crate) mod earlier_syncs;
 mod outcomes;
 mod ownership;
@@ -144,6 +145,7 @@ impl Journal {
             let connection = CheckedDatabase::open(&file, Durability::Full)?;
             connection.execute_batch(SCHEMA)?;
             connection.execute_batch(outcomes::SCHEMA)?;
+            connection.execute_batch(displaced::SCHEMA)?;
             Ok(connection)
         };
         let connection = open().map_err(|source| TransferError::Journal {

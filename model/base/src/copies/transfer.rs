@@ -3,6 +3,8 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::manifest::{Root, Totals};
+
 /// The default number of parallel streams. A restore keeps this number, and a migration starts with it.
 pub const DEFAULT_STREAMS: u32 = 16;
 /// The default size of a part of a file.
@@ -160,6 +162,9 @@ pub struct MirrorRules {
     /// before anything is written.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub takes_equal: bool,
+    /// The user has not asked for `keep_foreign`. It is set because the mirror has no place to keep what a pass replaces.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub cannot_keep: bool,
     /// Remove files before writing new ones, to make room.
     pub delete_before: bool,
     /// Files that Fluvial did not write are removed from tables and marked directories.
@@ -212,6 +217,7 @@ impl MirrorRules {
             keep_foreign,
             takes_equal,
             delete_before,
+            cannot_keep: _,
             max_delete: _,
             recently_removed: _,
             allow_empty: _,
@@ -319,6 +325,28 @@ pub struct Traffic {
     /// What a relay would send of a sample of the files to write, in per cent of their size, if a sample was taken.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub relayed_percent: Option<u64>,
+}
+
+/// What a pass has kept, or could not keep, so that it can be undone.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct SetAside {
+    /// The files that were replaced or removed although no kept version had them, oldest first.
+    pub displaced: Vec<Displaced>,
+    /// The number of files that were replaced or removed without being kept.
+    pub unkept: u64,
+    /// Why the first of those files was not kept.
+    pub why_unkept: String,
+}
+
+/// The files that one run of a pass has replaced or removed although no kept version had them, such as other people's.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Displaced {
+    /// The number of the run, among those that have displaced files in this copy.
+    pub run: u32,
+    /// The manifest of these files.
+    pub root: Root,
+    pub totals: Totals,
 }
 
 /// How long a pass over a [`LARGE_LISTING`] took.

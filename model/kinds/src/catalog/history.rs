@@ -28,7 +28,7 @@ table! {
         aliases: Text "The roots of the version's other manifests, as a JSON array." = json(&version.aliases);
         digested: Integer "1 if every file's digest is known." = version.digests().missing == 0;
         in_use: Integer "1 if a mount, Placement or job has pinned it." = version.in_use;
-        restore_point: Integer "1 if the copies of a CopyRule keep it." = version.restore_point.is_some();
+        restore_point: Integer "1 if copies keep it for a while, for a CopyRule or so that a sync can be undone." = version.restore_point.is_some();
         kept_until: Time "When the restore point expires; null until the copies have a newer version."
             = version.restore_point.and_then(|point| point.expiry());
     }

@@ -66,11 +66,15 @@ impl DatasetStatus {
         paths.collect::<Option<Vec<_>>>()?.pop()
     }
 
-    /// A message that lists the restore points which no copy can restore in full, because each has lost a file. `None`
+    /// A message that lists the restore points of rules which no copy can restore in full, because each has lost a file. `None`
     /// if there are none.
     pub fn broken_restore_points(&self) -> Option<String> {
-        let broken: Vec<_> =
-            self.restore_points().filter_map(|version| Some((version.number, self.lost_file_of(version)?))).collect();
+        let broken: Vec<_> = self
+            .versions
+            .iter()
+            .filter(|version| version.is_protected())
+            .filter_map(|version| Some((version.number, self.lost_file_of(version)?)))
+            .collect();
         let &(_, path) = broken.first()?;
         let numbers = broken.iter().map(|(number, _)| number.to_string());
         Some(format!(

@@ -190,6 +190,10 @@ pub(crate) fn switch_to(status: &mut DatasetStatus, number: u64, now: Timestamp)
             if number != status.version && from < now {
                 version.add_gap(Gap { from, until: now });
             }
+            // Files that a sync displaced have become the dataset's own, as when they are put back into an empty source.
+            if version.is_displaced() {
+                version.cause = Cause::Restore;
+            }
             status.root = Some(version.root.clone());
             status.digested = version.digested;
             status.files = version.files;

@@ -1,6 +1,8 @@
-//! ③ Restore points: the earlier versions that the copies of a CopyRule keep, and when each is given up.
+//! ③ Restore points: the earlier versions that copies keep for a while, and when each is given up.
 //!
-//! Every version that the copies are synced to becomes a restore point. Its retention time starts only when the copies
+//! A sync makes a restore point of the version that it replaces in a copy, so that it can be undone.
+//!
+//! Under a CopyRule, every version that the copies are synced to becomes a restore point. Its retention time starts only when the copies
 //! move on to the next version, so their present version stays complete during every pass, whatever `keep` is. This
 //! module does not judge whether a version is good.
 //!
@@ -10,10 +12,12 @@
 use jiff::{SignedDuration, Timestamp};
 
 use crate::kinds::DatasetStatus;
-use crate::kinds::dataset::history::{RestorePoint, Version};
+use crate::kinds::dataset::history::{KeptFor, RestorePoint, Version};
 
-/// How many earlier restore points are kept, besides the version that the copies have now.
+/// How many earlier restore points rules keep, besides the version that the copies have now. So do followers.
 const COUNT: usize = 10;
+/// How many restore points other syncs keep. It is enough for a week of hourly syncs, and bounds a dataset's status.
+const SYNC_COUNT: usize = 200;
 /// When restore points are thinned, all gaps shorter than this count as equal.
 const RESOLUTION: SignedDuration = SignedDuration::from_mins(2);
 
@@ -37,7 +41,7 @@ pub(crate) fn record(status: &mut DatasetStatus, policy: Option<Policy>, now: Ti
         if version.restore_point.is_some() && !copies.iter().any(|copy| copy.has_files_of(version)) {
             version.restore_point = None;
         }
-        let Some(point) = &mut version.restore_point else { continue };
+        let Some(point) = version.restore_point.as_mut().filter(|point| point.kept_for.is_rule()) else { continue };
         if let Some(policy) = policy {
             point.keep_seconds = policy.keep_seconds;
         }
@@ -48,16 +52,40 @@ pub(crate) fn record(status: &mut DatasetStatus, policy: Option<Policy>, now: Ti
     cover_gaps(status);
 }
 
-/// Extends each restore point, so that its retention time starts no earlier than the time of the next point's version.
-/// A user who goes back to a moment between the two needs the earlier point.
+/// Makes a restore point of the version `number`, whose files a sync has just taken from a copy. A point that the
+/// version has already lasts at least as long as before, and one of a rule stays the rule's.
+pub(crate) fn record_replaced(status: &mut DatasetStatus, number: u64, kept: (KeptFor, u32), now: Timestamp) {
+    let Some(version) = status.versions.iter_mut().find(|version| version.number == number) else { return };
+    let (kept_for, keep_seconds) = kept;
+    let protected_time = version.changed_time();
+    let new = RestorePoint { protected_time, superseded_time: Some(now), extended_time: None, keep_seconds, kept_for };
+    match &mut version.restore_point {
+        Some(point) if point.kept_for.is_rule() || point.expiry() > new.expiry() => point.extend(now),
+        point => *point = Some(new),
+    }
+    thin(status, now);
+}
+
+/// Extends each restore point of a rule or a follower, so that its retention time starts no earlier than the time of the
+/// next point's version. A user who goes back to a moment between the two needs the earlier point.
 fn cover_gaps(status: &mut DatasetStatus) {
-    let times: Vec<Timestamp> = status.restore_points().map(|version| version.time).collect();
-    for version in &mut status.versions {
-        let next = times.iter().filter(|time| **time > version.time).min();
-        if let Some((point, next)) = version.restore_point.as_mut().zip(next) {
-            point.extend(*next);
+    for kept_for in [KeptFor::Rule, KeptFor::Follower] {
+        let is_in_series = |version: &Version| version.restore_point.is_some_and(|point| point.kept_for == kept_for);
+        let times =
+            Vec::from_iter(status.versions.iter().filter(|version| is_in_series(version)).map(|version| version.time));
+        for version in status.versions.iter_mut().filter(|version| is_in_series(version)) {
+            let next = times.iter().filter(|time| **time > version.time).min();
+            if let Some((point, next)) = version.restore_point.as_mut().zip(next) {
+                point.extend(*next);
+            }
         }
     }
+}
+
+/// Whether a restore point expires even if nobody has listed the sources since. A sync's does, because nothing else
+/// would list them, and its copy keeps its own files in any case.
+fn expires_unseen(point: &RestorePoint) -> bool {
+    !point.kept_for.is_rule()
 }
 
 /// Drops the restore points whose retention time is over.
@@ -70,9 +98,18 @@ pub(crate) fn expire(status: &mut DatasetStatus, now: Timestamp) {
 /// Drops expired restore points of a dataset that no rule scans regularly. Returns whether a scan is needed to drop
 /// more.
 ///
-/// The source may have been lost unnoticed, so a point is dropped only if a scan has succeeded after its expiry.
+/// The source may have been lost unnoticed, so a rule's point is dropped only if a scan has succeeded after its expiry.
+/// No point is dropped while the source is known to be unreadable.
 pub(crate) fn expire_after_scan(status: &mut DatasetStatus, now: Timestamp) -> bool {
-    let is_listed = status.is_scanned() && status.source_problem().is_none();
+    if status.source_problem().is_some() {
+        return false;
+    }
+    for version in &mut status.versions {
+        version
+            .restore_point
+            .take_if(|point| expires_unseen(point) && point.expiry().is_some_and(|expiry| expiry <= now));
+    }
+    let is_listed = status.is_scanned();
     if is_listed && let Some(scanned) = status.scanned_time {
         expire(status, now.min(scanned));
     }
@@ -89,9 +126,9 @@ pub(crate) fn next_expiry(status: &DatasetStatus) -> Option<Timestamp> {
 ///
 /// Programs that edit a file change its time, so the source's disk may be at fault.
 pub(crate) fn silently_changed_in<'a>(status: &'a DatasetStatus, version: &Version) -> Option<&'a Version> {
-    let since = version.restore_point?.protected_time;
+    let since = version.restore_point.filter(|_| !version.is_displaced())?.protected_time;
     let protected_time = |other: &Version| other.restore_point.map(|point| point.protected_time);
-    let later = status.restore_points().filter(|other| protected_time(other) > Some(since));
+    let later = status.restore_points().filter(|other| protected_time(other) > Some(since) && !other.is_displaced());
     later.min_by_key(|other| protected_time(other)).filter(|next| next.rewrites > version.rewrites)
 }
 
@@ -106,10 +143,18 @@ struct Earlier {
     precedes_silent_change: bool,
 }
 
-/// Drops restore points until [`COUNT`] are left, such that the gaps between the remaining ones grow with their age.
+/// Drops the restore points that exceed their counts.
 pub(crate) fn thin(status: &mut DatasetStatus, now: Timestamp) {
+    for (kept_for, count) in [(KeptFor::Rule, COUNT), (KeptFor::Follower, COUNT), (KeptFor::Sync, SYNC_COUNT)] {
+        thin_series(status, kept_for, count, now);
+    }
+}
+
+/// Drops restore points of one kind until `count` are left, such that the gaps between them grow with their age.
+fn thin_series(status: &mut DatasetStatus, kept_for: KeptFor, count: usize, now: Timestamp) {
+    let point_of = |version: &Version| version.restore_point.filter(|point| point.kept_for == kept_for);
     let superseded_point = |version: &Version| {
-        let point = version.restore_point?;
+        let point = point_of(version)?;
         Some(Earlier {
             number: version.number,
             from: point.protected_time,
@@ -121,8 +166,9 @@ pub(crate) fn thin(status: &mut DatasetStatus, now: Timestamp) {
     let mut points: Vec<Earlier> = status.versions.iter().filter_map(superseded_point).collect();
     points.sort_by_key(|point| (point.until, point.number));
     // The oldest version need not be first in `points`, because the dataset may have returned to it later.
-    let oldest_number = status.restore_points().min_by_key(|version| version.time).map(|version| version.number);
-    while points.len() > COUNT {
+    let series = status.versions.iter().filter(|version| point_of(version).is_some());
+    let oldest_number = series.min_by_key(|version| version.time).map(|version| version.number);
+    while points.len() > count {
         // Drop the least valuable point that has a neighbour on both sides. A point just before a silent change of
         // bytes is dropped last. Of equal points the newest is dropped, because damage spreads over time and a user
         // will want the first versions of a burst.

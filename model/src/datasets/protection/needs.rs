@@ -23,13 +23,13 @@ pub(super) enum SyncState {
     AwaitsSources,
 }
 
-/// The versions that every copy must keep, if they can still be read: tagged versions and restore points. During a
-/// drain, this includes the versions in use that the drained copies hold.
+/// The versions that every copy must keep, if they can still be read: tagged versions and the restore points of rules.
+/// During a drain, this includes the other restore points and the versions in use that the drained copies hold.
 pub(super) fn kept_versions(state: &State<'_>) -> Vec<Version> {
     let status = state.status();
     let is_moved = |version: &Version| state.drained().any(|copy| copy.supplies(version));
     let tagged = status.kept_versions().filter(|version| !version.tags.is_empty() || is_moved(version));
-    let all = tagged.chain(status.restore_points());
+    let all = tagged.chain(status.restore_points().filter(|version| version.is_protected() || is_moved(version)));
     all.filter(|version| state.is_readable(version)).cloned().collect()
 }
 

@@ -38,7 +38,8 @@ pub fn preview(inputs: &Inputs<'_>, rule: &CopyRule, links: &BTreeMap<String, Li
 
     // Recompute when each restore point would expire under the rule's retention time.
     let keep_seconds = request.spec.keep_seconds();
-    let points = status.restore_points().filter_map(|version| version.restore_point);
+    let points =
+        status.versions.iter().filter_map(|version| version.restore_point.filter(|point| point.kept_for.is_rule()));
     let expiries: Vec<_> = points.filter_map(|point| RestorePoint { keep_seconds, ..point }.expiry()).collect();
     DatasetPlan {
         removes: surplus_copies.map(|copy| copy.storage.clone()).collect(),

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use super::context::State;
 use crate::file_report::FileReason;
 use crate::kinds::DatasetCopy;
+use crate::kinds::copyrule::FOR_RULE;
 use crate::kinds::dataset::CopyAccount;
 use crate::protocol::desired::MigrateWork;
 use crate::protocol::report::{MigrateReport, PassResult};
@@ -84,6 +85,7 @@ pub(super) fn keep_with_copy(state: &mut State<'_>, work: &MigrateWork, report: 
         source_rows_root: scan_report.map(|scan_report| scan_report.rows_root).unwrap_or_default(),
         inherited_losses: inherited_losses(state, work, result),
         is_outdated: false,
+        is_by_rule: state.inputs.operation.metadata.annotations.contains_key(FOR_RULE),
     };
     if let Some(copy) = state.home_of(work) {
         copy.account = Some(Box::new(account));

@@ -482,6 +482,7 @@ impl Round<'_> {
             max_delete: spec.max_delete,
             allow_empty: spec.allow_empty,
             allow_stale: spec.allow_stale,
+            keep: spec.keep.clone(),
             keep_foreign: spec.keep_foreign,
             delete_foreign: spec.delete_foreign,
             copy: options_of_part(spec.copy),

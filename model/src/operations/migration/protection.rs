@@ -1,6 +1,7 @@
 //! ③ Tells each pass over a mirror which versions it must keep, and warns about tagged versions that were lost anyway.
 
 use super::context::State;
+use super::undo;
 use crate::copies::versions::{Keeping, keeping, may_have_files_of};
 use crate::copies::{kept, last_copy};
 use crate::kinds::copyrule::FOR_RULE;
@@ -28,17 +29,22 @@ pub(super) fn begin(state: &mut State<'_>, work: &mut MigrateWork) {
     let dataset_status = &state.dataset_status;
     let mut roots_to_keep = copy.kept.clone();
     roots_to_keep.retain(|root| kept::is_wanted(dataset_status, &copy, root));
+    // A user's sync may give up files of the restore points of earlier syncs. Any other pass must keep them.
+    let is_undoable = undo::keep_seconds(state).is_some();
+    let is_optional = |root: &str| is_undoable && undo::is_only_for_undoing(dataset_status, &copy, root);
+    let undo_roots: Vec<String> = roots_to_keep.extract_if(.., |root| is_optional(root)).collect();
     let goes_back = state.status.version.is_some() && work.root.as_ref() != Some(&copy.root);
     // Keep the last complete version for a CopyRule: a follower may begin its next pass before the rule has made that
     // version a restore point.
     let is_last_complete = copy.state == CopyState::Ready && last_copy::serves_rule(dataset_status, &copy);
-    if kept::is_requested(dataset_status, &copy, &copy.root)
+    if (kept::is_requested(dataset_status, &copy, &copy.root) && !is_optional(&copy.root))
         || is_last_complete
         || (goes_back && kept::is_latest(dataset_status, &copy.root))
     {
         kept::add(&mut roots_to_keep, &copy.root);
     }
     set_kept_versions(state, work, roots_to_keep);
+    undo::begin(state, work, undo_roots.clone());
 
     // Update the mirror's record. A mirror to which a user restores a version no longer belongs to a rule.
     let is_restored = restores(state, &copy);
@@ -51,7 +57,8 @@ pub(super) fn begin(state: &mut State<'_>, work: &mut MigrateWork) {
     if copy.state == CopyState::Ready {
         kept::add(&mut copy.kept, &copy.root);
     }
-    kept::retain(copy, work.keep().map_or(&[], |keep| &keep.roots));
+    let required_roots = work.keep().map_or(&[][..], |keep| &keep.roots);
+    kept::retain(copy, &[required_roots, if work.undo().is_some() { &undo_roots } else { &[] }].concat());
 }
 
 /// Replaces a running pass if the mirror's version has been tagged or pinned since the pass began. The new pass resumes
@@ -71,7 +78,9 @@ pub(super) fn extend(state: &mut State<'_>, cluster: &str, work: &mut MigrateWor
     }
     let Some(copy) = state.home_of(work).cloned() else { return };
     let mut roots_to_keep = work.keep().map(|keep| keep.roots.clone()).unwrap_or_default();
-    if kept::is_requested(&state.dataset_status, &copy, &copy.root) && !roots_to_keep.contains(&copy.root) {
+    let is_required = kept::is_requested(&state.dataset_status, &copy, &copy.root)
+        && !undo::is_only_for_undoing(&state.dataset_status, &copy, &copy.root);
+    if is_required && !roots_to_keep.contains(&copy.root) {
         roots_to_keep.push(copy.root);
         set_kept_versions(state, work, roots_to_keep);
 
@@ -95,6 +104,7 @@ fn set_kept_versions(state: &mut State<'_>, work: &mut MigrateWork, roots: Vec<S
 
 /// Records which of the kept versions a pass has found complete, and which lack files.
 pub(super) fn ended(state: &mut State<'_>, work: &MigrateWork, report: &MigrateReport) {
+    undo::ended(state, work, report);
     let inventory = report.result.as_ref().and_then(|result| result.inventory.as_ref());
     let Some((copy, inventory)) = state.home_of(work).zip(inventory) else { return };
     kept::record(copy, inventory);

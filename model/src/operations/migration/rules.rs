@@ -6,6 +6,7 @@
 use jiff::{SignedDuration, Timestamp};
 
 use super::context::State;
+use super::undo;
 use crate::kinds::MigrateAction;
 use crate::kinds::copyrule::FOR_RULE;
 use crate::kinds::datamigrate::{FollowStatus, RECENTLY_REMOVED, RecentRemovals, Removed};
@@ -20,8 +21,8 @@ pub(super) const DELETE_FOREIGN: &str =
 const WINDOW_HOURS: i64 = 6;
 
 /// Derives from the operation's spec and annotations the rules for what its next pass may remove or replace in the
-/// target.
-pub(super) fn of(state: &State<'_>) -> MirrorRules {
+/// target. `can_keep` says whether there is a place for the target's old files.
+pub(super) fn of(state: &State<'_>, can_keep: bool) -> MirrorRules {
     let operation = state.inputs.operation;
     let spec = &state.inputs.operation.spec;
     let inherited_removals = || operation.metadata.annotations.get(RECENTLY_REMOVED)?.parse().ok();
@@ -29,12 +30,15 @@ pub(super) fn of(state: &State<'_>) -> MirrorRules {
     let is_at_rules_path = operation.metadata.annotations.contains_key(FOR_RULE)
         && spec.to.storage.as_ref().is_some_and(|storage| !storage.path.is_empty());
     let mirror_options = state.action.mirror();
+    let is_undoable = undo::keep_seconds(state).is_some();
+    let cannot_keep = !can_keep && is_undoable && !mirror_options.keep_foreign && !undo::may_lose_foreign(state);
     MirrorRules {
         max_delete: spec.max_delete,
         recently_removed: inherited_removals().unwrap_or_else(own_removals),
         allow_empty: mirror_options.allow_empty,
-        keep_foreign: mirror_options.keep_foreign,
-        takes_equal: mirror_options.keep_foreign && is_at_rules_path,
+        keep_foreign: mirror_options.keep_foreign || cannot_keep,
+        takes_equal: (mirror_options.keep_foreign && is_at_rules_path) || cannot_keep,
+        cannot_keep,
         delete_before: mirror_options.delete_before,
         delete_foreign: mirror_options.delete_foreign,
         is_exact: mirror_options.delete_foreign,
@@ -153,6 +157,14 @@ pub(super) fn explain(refusal: Refusal, rules: &MirrorRules, plan: &Changes) -> 
             &with_recent_removals,
             &format!(" over several passes, {} of them already removed", rules.recently_removed),
         ),
+        Refusal::ForeignFiles if rules.cannot_keep => {
+            let message = format!(
+                "the sync would replace {} that Fluvial did not write, and this target has no place to keep \
+                 old files; --dry-run lists them, and --keep 0 replaces them for good",
+                count(plan.replaced_foreign + plan.taken_over, "file", "files")
+            );
+            (Reason::ForeignFiles, message)
+        }
         Refusal::ForeignFiles => {
             let message = format!(
                 "the target has files that Fluvial did not write at {} of the source's paths; move them away, choose another \

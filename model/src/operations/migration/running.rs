@@ -4,7 +4,7 @@ use jiff::SignedDuration;
 
 use super::context::{Inputs, Next, State};
 use super::routes::outage;
-use super::{buckets, external, follow, space};
+use super::{buckets, external, follow, space, undo};
 use crate::copies::copy_state;
 use crate::kinds::{OperationPhase, Progress};
 use crate::protocol::desired::{MigrateWork, Task};
@@ -158,6 +158,9 @@ fn discarded(state: &mut State<'_>, work: &MigrateWork, report: &MigrateReport) 
 pub(super) fn interrupt_mirror(state: &mut State<'_>, work: &MigrateWork, has_written: bool) {
     if !matches!(work.task(), Task::Mirror { .. }) {
         return;
+    }
+    if has_written {
+        undo::interrupted(state, work);
     }
     let operation = &state.inputs.operation.metadata.uid;
     let Some(copy) = state.home_of(work) else { return };

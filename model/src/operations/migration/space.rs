@@ -3,13 +3,18 @@
 //! Set-aside files are removed only between passes, and a pass keeps the rules that it began with. So when an `untag`
 //! or `deleteBefore` would help, the pass is stopped, the unneeded files are removed, and a new pass starts.
 
+use jiff::Timestamp;
+
 use super::context::State;
+use super::undo;
 use crate::copies::kept;
+use crate::kinds::DatasetCopy;
 use crate::kinds::dataset::Maintenance;
 use crate::manifest::short_hash;
 use crate::protocol::desired::{MigrateWork, Task};
 use crate::protocol::report::MigrateReport;
 use crate::reason::Reason;
+use crate::text::count;
 
 /// Whether a pass is blocked for lack of space, and a new pass would have more space.
 pub(super) fn should_restart(state: &mut State<'_>, work: &MigrateWork, report: &MigrateReport) -> bool {
@@ -40,7 +45,30 @@ fn fewer_roots(state: &mut State<'_>, work: &MigrateWork) -> Option<Vec<String>>
 pub(super) fn collect(state: &mut State<'_>, cluster: &str, work: &MigrateWork) {
     let roots = fewer_roots(state, work);
     let now = state.inputs.now;
-    let Some((copy, roots)) = state.home_of(work).zip(roots) else { return };
+    let Some((copy, mut roots)) = state.home_of(work).zip(roots) else { return };
+    let undo_roots = work.undo().into_iter().flat_map(|undo| &undo.roots).filter(|root| copy.kept.contains(root));
+    undo_roots.for_each(|root| kept::add(&mut roots, root));
+    keep_only(copy, roots, cluster, now);
+}
+
+/// For a sync with `--keep 0`: gives up the restore points that earlier syncs have left in its copy, before it needs
+/// their space. Returns the cluster that removes their files, if there are any.
+pub(super) fn give_up_undoing(state: &mut State<'_>, copy: &DatasetCopy) -> Option<String> {
+    if undo::keep_seconds(state) != Some(0) || state.inputs.operation.spec.common.dry_run {
+        return None;
+    }
+    let status = &mut state.dataset_status;
+    let mut roots = copy.keeping.written_for.clone();
+    let is_given_up = |root: &mut String| copy.kept.contains(root) && undo::is_only_for_undoing(status, copy, root);
+    let points = roots.extract_if(.., is_given_up).count() as u64;
+    let stored_copy = status.homes.iter_mut().find(|stored| stored.id() == copy.id()).filter(|_| points > 0)?;
+    keep_only(stored_copy, roots, &copy.cluster, state.inputs.now);
+    state.note(format!("--keep 0 has given up {} of earlier syncs", count(points, "restore point", "restore points")));
+    Some(copy.cluster.clone())
+}
+
+/// Drops all versions but `roots` from a copy, and has `cluster` remove their files.
+fn keep_only(copy: &mut DatasetCopy, roots: Vec<String>, cluster: &str, now: Timestamp) {
     kept::retain(copy, &roots);
     let id = short_hash(&format!("{} {roots:?} {now}", copy.id()), 16);
     copy.keeping.maintenance = Some(Maintenance { id, cluster: cluster.to_owned(), roots, ..Maintenance::default() });

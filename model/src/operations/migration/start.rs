@@ -332,10 +332,9 @@ fn lacks_room(state: &State<'_>, Request { target, uri, .. }: &Request<'_>) -> O
     })
 }
 
-/// Returns how many bytes of replaced files a CopyRule's sync may set aside before its Storage exceeds its capacity.
-/// `None` for other passes, a new copy, or a Storage without a capacity.
+/// Returns how many bytes of replaced files a sync may set aside before its Storage exceeds its capacity. `None` for a
+/// new copy, or a Storage without a capacity.
 fn spare_bytes(state: &State<'_>, Request { target, uri, .. }: &Request<'_>) -> Option<u64> {
-    state.action.sync().max_replace?;
     let existing_copy =
         state.dataset_status.homes.iter().find(|copy| copy.is_in(target) && copy.uri == uri.to_string())?;
     let others = target.allocated_bytes().saturating_sub(existing_copy.bytes);
@@ -380,6 +379,7 @@ pub(super) fn work(state: &State<'_>, request: &Request<'_>, route: &Route) -> M
         max_bytes: None,
         assigned: state.inputs.now,
         keep: None,
+        undo: None,
         follows: if reads_own_sources { follow::changes(state) } else { None },
         // Only the first pass of a cutover reads every file. The later passes just detect writers, and must finish
         // before the deadline.

@@ -143,6 +143,21 @@ impl MigrateWork {
     pub fn keep(&self) -> Option<&Keep> {
         self.pass.as_ref()?.keep.as_ref()
     }
+
+    pub fn undo(&self) -> Option<&Undo> {
+        self.pass.as_ref()?.undo.as_deref()
+    }
+
+    /// The directory in which the pass sets files aside, if it does.
+    pub fn area(&self) -> Option<&Uri> {
+        self.keep().map(|keep| &keep.area).or(self.undo().map(|undo| &undo.area))
+    }
+
+    /// The roots of all versions that the pass keeps, each once.
+    pub fn kept_roots(&self) -> impl Iterator<Item = &String> {
+        let required = self.keep().map_or(&[][..], |keep| &keep.roots);
+        self.undo().into_iter().flat_map(|undo| &undo.roots).filter(|root| !required.contains(root)).chain(required)
+    }
 }
 
 /// One pass of an operation. A pass reports the files that it cannot copy, and keeps the files that it has copied.
@@ -159,6 +174,8 @@ pub struct Pass {
     pub assigned: Timestamp,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub keep: Option<Keep>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub undo: Option<Box<Undo>>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub follows: Option<Follows>,
     /// Read every file at both ends, whatever the journal has recorded.
@@ -272,6 +289,21 @@ pub struct Keep {
     pub roots: Vec<String>,
 }
 
+/// Has a pass over a mirror keep everything that it replaces or removes, so that it can be undone.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Undo {
+    /// The directory in which the files are set aside, as in [`Keep`].
+    pub area: Uri,
+    /// The mirror's last version, and the restore points of earlier syncs. They may lose a file that cannot be saved.
+    pub roots: Vec<String>,
+    /// The last run whose [displaced](crate::transfer::Displaced) files the hub has recorded.
+    pub recorded_run: u32,
+    /// How many bytes may be set aside, if a capacity or a quota limits them.
+    pub room: Option<u64>,
+    /// Whether the user allows replacing other people's files even if they cannot be saved.
+    pub may_lose_foreign: bool,
+}
+
 /// Maintain the directory (`area`) in which a copy sets files aside for its kept versions: remove the files that the
 /// versions in `roots` do not need, and import versions from another copy.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -284,6 +316,9 @@ pub struct KeepWork {
     /// The roots of the versions whose files stay, including the imported versions.
     pub roots: Vec<String>,
     pub imports: Vec<Endpoint>,
+    /// As in [`Undo`]. The files that later runs have displaced stay too.
+    #[serde(default)]
+    pub recorded_run: u32,
     /// If this is not empty, no set-aside file is changed. The agent only finds out for which of these roots the copy
     /// has every file.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

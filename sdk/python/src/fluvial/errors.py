@@ -11,7 +11,7 @@ _ADVICE = re.compile(
     r"`fluvial dataset (versions|rescan|report|untag|remove-copy|set-source|ls)\b[^`]*`|`[^`]*`|(?<= )--("
     r"force|take-over|repair|allow-(?:empty|stale|left-out|loss)|keep-foreign|delete-(?:before|foreign)|server-side|"
     r"relocate-tables|source-lost|read-source|restore-archived|remove-copies|no-delete|follow-links|dry-run)\b(?![=-])|"
-    r"(?<= )--(max-delete|max-cost|path|deadline)\b(?![=-])(?: (\d+|N)\b)?"
+    r"(?<= )--(max-delete|max-cost|path|deadline|keep)\b(?![=-])(?: (\d+|N)\b)?"
 )
 
 

@@ -27,7 +27,7 @@ const HEADINGS: [(&str, &str); 6] = [
     ("Options", "to dry_run no_delete follow exclude include wait path cluster keep_owners namespace"),
     ("Which files of a folder or URI", "exclude_from include_from follow_links"),
     ("Keys and servers of a URI", "profile endpoint_url no_sign_request options secret_options"),
-    ("Removing and replacing files", "max_delete allow_empty keep_foreign delete_foreign delete_before take_over"),
+    ("Removing and replacing files", "keep max_delete allow_empty keep_foreign delete_foreign delete_before take_over"),
     (
         "Speed, cost and verification",
         "bwlimit server_side through parallelism max_cost storage_class keep_locks restore_archived verify allow_stale",
@@ -126,6 +126,10 @@ pub struct Sync {
 /// What a pass may do to a mirror.
 #[derive(Debug, Args)]
 pub(crate) struct MirrorArgs {
+    /// Keep the replaced and removed files for this long, for `fluvial restore`. 0 keeps none, and gives up those of earlier
+    /// syncs. Default: 7d.
+    #[arg(long, value_name = "DURATION")]
+    keep: Option<String>,
     /// Let a source without files empty the copy.
     #[arg(long)]
     allow_empty: bool,
@@ -153,11 +157,28 @@ pub(crate) struct MirrorArgs {
 impl MirrorArgs {
     /// Adds these options to `spec`.
     pub(crate) fn apply(&self, spec: DataMigrateSpec) -> DataMigrateSpec {
-        let Self { allow_empty, keep_foreign, delete_before, delete_foreign, server_side, ref through, keep_locks } =
-            *self;
+        let Self {
+            ref keep,
+            allow_empty,
+            keep_foreign,
+            delete_before,
+            delete_foreign,
+            server_side,
+            ref through,
+            keep_locks,
+        } = *self;
         let copy = CopyOptions { server_side, keep_locks, ..spec.copy };
         let through = through.clone().unwrap_or_default();
-        DataMigrateSpec { allow_empty, keep_foreign, delete_before, delete_foreign, through, copy, ..spec }
+        DataMigrateSpec {
+            keep: keep.clone(),
+            allow_empty,
+            keep_foreign,
+            delete_before,
+            delete_foreign,
+            through,
+            copy,
+            ..spec
+        }
     }
 }
 

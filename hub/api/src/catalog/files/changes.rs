@@ -72,7 +72,8 @@ impl Changes {
         let new_versions = requested_versions("to_version")?;
         let mut pairs = Vec::new();
         for new_version in new_versions.unwrap_or_else(|| status.current_version().into_iter().collect()) {
-            let previous = status.versions.iter().rfind(|version| version.number < new_version.number);
+            let previous =
+                status.versions.iter().rfind(|version| version.number < new_version.number && !version.is_displaced());
             pairs.extend(
                 old_versions
                     .as_deref()

@@ -7,6 +7,7 @@ use fluvial_model::protocol::report::{
     Inventory, KeepReport, MigratePhase, MigrateReport, PassResult, Problem, Report, Version,
 };
 use fluvial_model::reason::Reason;
+use fluvial_transfer::copy::Undo;
 use fluvial_transfer::kept::{Keep, covered_by, import, maintain};
 use fluvial_transfer::{Access, Intent, Location};
 
@@ -14,6 +15,15 @@ use crate::reconciler::report::{self, WorkError};
 use crate::reconciler::work::tasks::CopyTasks;
 use crate::state::ledger::Secrets;
 use crate::state::{blocks, locate};
+
+/// Returns how a pass keeps what it replaces or removes, or `None` if it cannot be undone.
+pub(crate) fn undo_of(work: &MigrateWork) -> Result<Option<Undo>, WorkError> {
+    let Some(undo) = work.undo() else { return Ok(None) };
+    let required_roots = work.keep().map_or(&[][..], |keep| &keep.roots);
+    let roots = undo.roots.iter().filter(|root| !required_roots.contains(root)).map(|root| root.parse());
+    let roots = roots.collect::<Result<_, _>>()?;
+    Ok(Some(Undo { roots, recorded_run: undo.recorded_run, room: undo.room, may_lose_foreign: undo.may_lose_foreign }))
+}
 
 impl CopyTasks {
     /// Returns the earlier versions that a pass to `target` must keep or check, with the directory that stores them, or
@@ -26,9 +36,10 @@ impl CopyTasks {
         target: &Location,
         is_partial: bool,
     ) -> Result<Option<Keep>, WorkError> {
-        let Some(keep) = work.keep() else { return Ok(None) };
-        let area = Location { uri: keep.area.to_string(), ..target.clone() };
-        Ok(Some(Keep { area, roots: self.core.pulled_all(&keep.roots, is_partial).await? }))
+        let Some(area) = work.area() else { return Ok(None) };
+        let area = Location { uri: area.to_string(), ..target.clone() };
+        let roots = Vec::from_iter(work.kept_roots().cloned());
+        Ok(Some(Keep { area, roots: self.core.pulled_all(&roots, is_partial).await? }))
     }
 
     /// Writes the files of kept versions into the directory for old versions beside a mirror. They are read from
@@ -119,7 +130,9 @@ impl CopyTasks {
             .open(Intent::Change)
             .await?
             .for_area(&area.uri);
-        let inventory = maintain(&permit, &kept_roots, current_root, &import_sources, &self.core.blocks).await?;
+        let displaced = (&self.journal, work.recorded_run);
+        let inventory =
+            maintain(&permit, &kept_roots, current_root, &import_sources, &self.core.blocks, displaced).await?;
         Ok(Report::Keep(KeepReport { inventory: Some(report::inventory(&inventory)), ..KeepReport::default() }))
     }
 }

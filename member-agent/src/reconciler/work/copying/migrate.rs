@@ -78,6 +78,7 @@ fn apply_options(pass: &Pass, job: &mut CopyJob) {
         assigned: _,
         task: _,
         keep: _,
+        undo: _,
         follows: _,
         reads_source: _,
         has_fallback: _,
@@ -107,6 +108,10 @@ fn apply_options(pass: &Pass, job: &mut CopyJob) {
 fn advice_for_full_target(work: &MigrateWork) -> &'static str {
     match work.task() {
         Task::Create | Task::Continue => ", and cancelling it removes what was copied",
+        Task::Mirror { .. } if work.undo().is_some_and(|undo| !undo.roots.is_empty()) && work.keep().is_none() => {
+            "; a sync with --keep 0 keeps no old files, and gives up those of earlier syncs; with --delete-before it also \
+             first removes the files that have left the source"
+        }
         Task::Mirror { rules, .. } => {
             let is_delete_before_useless = rules.delete_before || rules.no_delete;
             let keeps_versions = work.keep().is_some();
@@ -209,6 +214,7 @@ impl CopyTasks {
         let backup_queue = if work.is_dry_run() { None } else { journal_backups };
         let journal_backup = Backup { queue: backup_queue, job: job.id.clone(), gate: gate.clone() };
         job.keep = self.kept_by(work, &job.target, is_partial).await?;
+        job.undo = super::kept::undo_of(work)?;
         self.configure(work, &mut job);
         let target_backend = if job.is_volume { Box::pin(self.open_claim(work)).await? } else { job.open_target()? };
 
@@ -258,7 +264,9 @@ impl CopyTasks {
         let copied = self.follow_copy(id, generation, progress_receiver.clone(), copy, with_pass_number).await?;
 
         // The report names the manifest and the file report by their roots, so the hub must have their blocks first.
-        blocks::push(&self.core.link, &self.core.blocks, copied.root, &work.dataset.namespace).await?;
+        for root in copied.set_aside.displaced.iter().map(|displaced| displaced.root).chain([copied.root]) {
+            blocks::push(&self.core.link, &self.core.blocks, root, &work.dataset.namespace).await?;
+        }
         blocks::push_report(&self.core.link, &self.core.blocks, &copied.files).await?;
         let progress = report::progress(&progress_receiver.borrow());
         let mut report = self.final_report(work, &copied, progress);

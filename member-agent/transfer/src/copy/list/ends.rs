@@ -8,6 +8,7 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use fluvial_base::claim::DIRECTORY;
 use fluvial_base::manifest::RelativePath;
 use futures::{StreamExt as _, stream};
 
@@ -93,6 +94,18 @@ pub(crate) async fn list_target(
         Err(TransferError::NotFound { .. }) => Listing::create(&file),
         result => result,
     }
+}
+
+/// Takes the copy's area of kept files out of the `target`'s listing. It is there if the copy fills its Storage.
+pub(crate) fn hide_kept_files(job: &CopyJob, source: &Listing, target: &Listing) -> Result<(), TransferError> {
+    let Ok(areas) = RelativePath::parse(DIRECTORY) else { return Ok(()) };
+    if !target.get(&areas)?.is_some_and(|row| row.entry.is_directory()) {
+        return Ok(());
+    }
+    let top = format!("{}/", job.target.uri.trim_end_matches('/'));
+    let area = job.keep.as_ref().and_then(|keep| RelativePath::parse(keep.area.uri.strip_prefix(&top)?).ok());
+    area.map_or(Ok(()), |area| target.remove_tree(&area))?;
+    if target.has_children(&areas)? || source.get(&areas)?.is_some() { Ok(()) } else { target.remove(&areas) }
 }
 
 /// Updates the `last` pass's listings at the prefixes that are known to have changed, and returns them as (source,

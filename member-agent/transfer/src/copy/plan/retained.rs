@@ -73,14 +73,14 @@ impl<'a> Retained<'a> {
 
     /// Keeps an entry at the target, and cancels the planned removal of the directories above it.
     pub(crate) fn add(&mut self, target_row: &Listed) -> Result<(), TransferError> {
-        let Pass { job, steps, blocks, .. } = self.pass;
+        let Pass { job, steps, blocks, undoing, .. } = self.pass;
         for above in self.leaving.drain(..).filter(|above| target_row.path.strip_prefix(above).is_some()) {
             steps.cancel_removal(&above)?;
         }
         // If the previous version may have this file, plan to save it for the earlier versions that the mirror keeps,
-        // because the new manifest will not have it.
+        // because the new manifest will not have it. For undoing a pass, it is enough that the file stays.
         if let Mode::Mirror { previous: Some(root), .. } = job.mode
-            && job.keep.is_some()
+            && undoing.as_ref().map_or(job.keep.is_some(), |undoing| !undoing.required_roots.is_empty())
             && !matches!(lookup(root, &target_row.path, &blocks.getter()), Ok(None))
         {
             steps.retain(&target_row.path)?;

@@ -17,6 +17,7 @@ use super::buffered::Buffered;
 use super::run::Run;
 use super::steps::Steps;
 use super::tables::Tables;
+use super::undoing::Undoing;
 use crate::backend::damage::read_or_blame_file;
 use crate::backend::local::{LocalBackend, blocking};
 use crate::backend::objects::Objects;
@@ -25,7 +26,7 @@ use crate::copy::job::{CopyJob, Verify};
 use crate::copy::progress::Meter;
 use crate::flow::{Flow, Load, Step, Turn};
 use crate::hashing::digest::{merge, part_value};
-use crate::kept::{Keeper, KeptVersion, Method};
+use crate::kept::{Keeper, KeptVersion};
 use crate::records::journal::{DoneFile, Journal};
 use crate::records::listing::{Listed, Listing, OpenMount};
 use crate::{BlockStore, Location, TransferError};
@@ -79,6 +80,8 @@ pub(crate) struct Pass {
     pub(crate) previous: Option<Previous>,
     /// Saves the files that the target's earlier versions need. It is `None` if the job keeps no versions.
     pub(crate) keeper: Option<Keeper>,
+    /// What the pass has kept so that it can be undone. It is `None` if the job does not ask for that.
+    pub(crate) undoing: Option<Undoing>,
 
     /// The source's entries that are to be copied. This listing also holds the pass's report.
     pub(crate) listing: Listing,
@@ -112,6 +115,7 @@ impl Pass {
             blocks: ctx.blocks.clone(),
             previous: Previous::of(job, &ctx.journal)?,
             keeper: job.keep.as_ref().map(|keep| Keeper::open(keep, &ctx.blocks)).transpose()?,
+            undoing: Undoing::begin(job, &ctx.journal)?,
             listing,
             at_target,
             tables,
@@ -270,25 +274,6 @@ impl Pass {
     pub(crate) fn in_previous(&self, path: &RelativePath) -> Result<Option<DoneFile>, TransferError> {
         let Some(previous) = &self.previous else { return Ok(None) };
         Ok(self.journal.done_file(&previous.job, path)?.filter(|done| !done.entry.is_directory()))
-    }
-
-    /// Saves the target's file at `path` if one of the earlier versions that the target keeps needs it. Call this
-    /// before the file is replaced, renamed or removed.
-    ///
-    /// `replacement` is the digest of the file that takes its place, if known.
-    pub(crate) async fn set_aside(
-        &self,
-        path: &RelativePath,
-        replacement: Option<Digest>,
-        method: Method,
-    ) -> Result<(), TransferError> {
-        let Some(keeper) = &self.keeper else { return Ok(()) };
-        if !self.at_target.get(path)?.is_some_and(|target_row| matches!(target_row.entry, Entry::File(_))) {
-            return Ok(());
-        }
-        // The journal's record of the file, and whether it can be trusted without reading the file.
-        let recorded = (self.journal.done_file(&self.job.id, path)?, !self.job.rereads());
-        Box::pin(keeper.set_aside(&*self.target, path, recorded, replacement, method)).await
     }
 
     /// Runs a read of a file that the target had when the pass began. If the read keeps failing, a few other files are

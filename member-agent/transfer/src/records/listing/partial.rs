@@ -196,6 +196,12 @@ impl Listing {
         self.with("write listing", |connection| connection.execute(sql, [path.sort_key()]).map(drop))
     }
 
+    /// Removes an entry and all that is below it.
+    pub(crate) fn remove_tree(&self, path: &RelativePath) -> Result<(), TransferError> {
+        let sql = format!("DELETE FROM entries WHERE {WITHIN}");
+        self.with("write listing", |connection| connection.execute(&sql, bounds(&format!("{path}{EXACT}"))).map(drop))
+    }
+
     /// Adds the missing directories above `path`, with the default mode and an empty tag.
     pub(crate) fn imply_above(&self, path: &RelativePath) -> Result<(), TransferError> {
         for above in directories_above(path.as_str()) {

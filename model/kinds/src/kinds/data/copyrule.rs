@@ -8,7 +8,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::field::{FieldErrors, Path};
-use crate::kinds::duration::{duration, validate_duration};
+use crate::kinds::duration::{duration, keep_seconds, text_or_number, validate_duration, validate_keep};
 use crate::kinds::placement::DatasetChoice;
 use crate::kinds::{FLUVIAL_GROUP, VERSION};
 use crate::meta::{Condition, ObjectMeta};
@@ -28,7 +28,6 @@ pub const KEEP_ONLY: &str = "fluvial.io/keep-only";
 /// object's generation, so `observedGeneration` shows when the status describes the new attempt.
 pub const RETRY_REQUESTED: &str = "fluvial.io/retry-requested";
 
-const DEFAULT_KEEP: SignedDuration = SignedDuration::from_hours(7 * 24);
 const DEFAULT_REPLACE_AFTER: SignedDuration = SignedDuration::from_hours(1);
 const DEFAULT_VERIFY_EVERY: SignedDuration = SignedDuration::from_hours(7 * 24);
 
@@ -74,14 +73,6 @@ pub struct CopyRuleSpec {
     /// The cluster whose agent reads the sources and relays them, compressed, to the Storages of other clusters.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub through: String,
-}
-
-/// Accepts a number as well as a string, because YAML reads `keep: 0` as a number.
-fn text_or_number<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Option<String>, D::Error> {
-    Ok(Option::<serde_json::Value>::deserialize(deserializer)?.map(|value| match value {
-        serde_json::Value::String(text) => text,
-        other => other.to_string(),
-    }))
 }
 
 /// Selects Storages by name or label. Selects all if empty.
@@ -202,8 +193,7 @@ impl CopyRuleSpec {
 
     /// For how many seconds restore points are kept; 0 if the rule keeps none.
     pub fn keep_seconds(&self) -> u32 {
-        let keep = duration(self.keep.as_ref()).unwrap_or(DEFAULT_KEEP);
-        if self.keeps_none() { 0 } else { u32::try_from(keep.as_secs()).unwrap_or(u32::MAX) }
+        keep_seconds(self.keep.as_ref())
     }
 
     /// Checks `spec.storages.paths`: the rule has one dataset, and each path is a directory in a Storage that the rule
@@ -222,11 +212,6 @@ impl CopyRuleSpec {
                 errors.invalid(at, path, problem);
             }
         }
-    }
-
-    /// Whether `keep` is zero, so that the copies keep no earlier versions.
-    fn keeps_none(&self) -> bool {
-        self.keep.as_ref().is_some_and(|text| ["0", "0s", "0m", "0h", "0d"].contains(&text.trim()))
     }
 
     pub fn interval(&self) -> Option<SignedDuration> {
@@ -308,9 +293,7 @@ impl Resource for CopyRule {
         {
             errors.invalid(&spec_path.key("through"), &spec.through, problem);
         }
-        if !spec.keeps_none() {
-            validate_duration(spec.keep.as_ref(), &spec_path.key("keep"), errors);
-        }
+        validate_keep(spec.keep.as_ref(), &spec_path.key("keep"), errors);
     }
 }
 

@@ -442,7 +442,7 @@ impl DatasetStatus {
         })
     }
 
-    /// The versions whose bytes the copies of a CopyRule keep.
+    /// The versions whose bytes copies keep for a while, for a CopyRule or so that a sync can be undone.
     pub fn restore_points(&self) -> impl Iterator<Item = &Version> {
         self.versions.iter().filter(|version| version.restore_point.is_some())
     }

@@ -132,6 +132,10 @@ pub struct DataMigrateSpec {
     /// With mode `sync`, without `follow`: if the source cannot be listed, read a copy of its last known version.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub allow_stale: bool,
+    /// With mode `sync` or `cutover`: how long the copy keeps the files that are replaced or removed. Defaults to `7d`.
+    /// `0` keeps none, and gives up those of earlier syncs.
+    #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "crate::kinds::duration::text_or_number")]
+    pub keep: Option<String>,
     /// With mode `sync` or `cutover`: stop rather than replace or take over a file that Fluvial did not write.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub keep_foreign: bool,
@@ -471,7 +475,7 @@ impl Resource for DataMigrate {
         if let Some(old) = old {
             operation::check_update! {
                 DataMigrateSpec, old, self, errors;
-                fixed: from, to, mode, verify, repair, allow_stale, keep_foreign, delete_foreign, undo, source_lost, allow_left_out,
+                fixed: from, to, mode, verify, repair, allow_stale, keep, keep_foreign, delete_foreign, undo, source_lost, allow_left_out,
                     old_source, read_source, version, take_over, run_after, relocate_tables,
                     storage_class, through, no_delete, bytes_per_second, abandon_changes;
                 editable: max_cost, max_delete, max_replace, allow_empty, delete_before, follow, deadline_seconds,

@@ -30,9 +30,7 @@ pub(crate) fn plan(inputs: &Inputs<'_>, next: &mut Plan) {
     for index in 0..next.status.homes.len() {
         let mut copy = next.status.homes[index].clone();
         let Some(storage) = inputs.storages.get(&copy.storage) else { continue };
-        let has_area = kept::area(&copy, storage).is_some();
-        copy.keeping.fills_storage = copy.mirror && !has_area;
-        copy.keeping.needs_cleanup &= has_area;
+        copy.keeping.fills_storage = copy.mirror && kept::fills_storage(&copy.uri, storage);
         // Forget a pass whose sync has ended.
         copy.keeping.pass.take_if(|operation| !inputs.syncs.contains(operation));
         // Until a user's take-over is written to the claim, the agent would refuse maintenance because of the old
@@ -280,6 +278,7 @@ fn work(
         roots: task.roots.clone(),
         imports: task.imports.iter().map(import).collect::<Option<Vec<Endpoint>>>()?,
         candidates: task.candidates.clone(),
+        recorded_run: copy.keeping.displacing_runs.unwrap_or(0),
         preconditions: Some(Box::new(ownership::preconditions(inputs, status, copy, Preconditions::default()))),
     }))
 }

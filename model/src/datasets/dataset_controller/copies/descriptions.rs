@@ -91,7 +91,7 @@ fn may_describe(copy: &DatasetCopy, storage: &Storage) -> bool {
         && copy.state != CopyState::Removing
         && Hold::of(copy).is_none()
         && !copy.claim.taken_over
-        && kept::area(copy, storage).is_some()
+        && !kept::fills_storage(&copy.uri, storage)
 }
 
 /// A hash of what must stay the same within one series of description entries: the fleet, the dataset, the copy's last

@@ -3,8 +3,9 @@
 
 use fluvial_base::problem::UNEXPECTEDLY_EMPTY;
 
-use crate::copies::copy_state;
+use crate::copies::{archive, copy_state};
 use crate::datasets::dataset_controller::rescan;
+use crate::kinds::copyrule::FOR_RULE;
 use crate::kinds::operation::RequestedScan;
 use crate::kinds::{CopyState, Dataset, MigrateMode, MigrateVerify, OperationPhase, Storage};
 use crate::operations::migration::context::{Next, State, failure};
@@ -12,14 +13,14 @@ use crate::operations::migration::routes::cheapest;
 use crate::operations::migration::running::interrupt_mirror;
 use crate::operations::migration::start::{self, Request};
 use crate::operations::migration::{
-    accounts, buckets, follow, location, location_sync, preconditions, protection, rules, selection,
+    accounts, buckets, follow, location, location_sync, preconditions, protection, rules, selection, space, undo,
 };
 use crate::protocol::desired::{Endpoint, MigrateWork, Task};
 use crate::protocol::report::{MigratePhase, MigrateReport};
 use crate::reason::Reason;
 use crate::routing::route::{self, Source};
 use crate::text::count;
-use crate::transfer::{Limit, Refusal};
+use crate::transfer::{Limit, MirrorRules, Refusal};
 use crate::uri::Uri;
 
 /// Begins a pass that updates the dataset's synced copy (mirror) in the target Storage, unless the operation must wait
@@ -89,9 +90,16 @@ pub(crate) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
         Some(CopyState::Damaged) => MigrateVerify::ReadBack,
         _ => spec.verify,
     };
-    if let Some(task) = dataset_copy.as_ref().and_then(|dataset_copy| dataset_copy.keeping.maintenance.as_ref()) {
-        return state
-            .wait(format!("waiting until {} has removed the files that no version needs any more", task.cluster));
+    if let Some(dataset_copy) = &dataset_copy {
+        if inputs.operation.metadata.annotations.contains_key(FOR_RULE)
+            && let Some(why) = archive::refusal(dataset, dataset_copy)
+        {
+            return state.fail(Reason::TooManyDeletions, &why);
+        }
+        let running_task = dataset_copy.keeping.maintenance.as_ref().map(|task| task.cluster.clone());
+        if let Some(cluster) = running_task.or_else(|| space::give_up_undoing(state, dataset_copy)) {
+            return state.wait(format!("waiting until {cluster} has removed the files that no version needs any more"));
+        }
     }
 
     // Choose what to read, and assign the pass.
@@ -101,7 +109,7 @@ pub(crate) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
     };
     let previous_root =
         dataset_copy.as_ref().map(|dataset_copy| dataset_copy.root.clone()).filter(|root| !root.is_empty());
-    let task = Task::Mirror { previous_root, rules: rules::of(state) };
+    let task = Task::Mirror { previous_root, rules: rules::of(state, undo::has_place(state, &uri.to_string())) };
     let mut next = start::copy(state, &Request { dataset, target, uri, task, verify }, &sources);
     if let Next::Assign(_, work) = &mut next
         && !work.is_dry_run()
@@ -311,6 +319,18 @@ pub(crate) fn ended(
     work: &MigrateWork,
     report: &MigrateReport,
 ) -> Result<String, (Reason, String)> {
+    let result = record_result(state, work, report);
+    // The displaced files get their version last, so that the dataset's first version is its own.
+    undo::record_displaced(state, work, report);
+    undo::note_unkept(state, work, report);
+    result
+}
+
+fn record_result(
+    state: &mut State<'_>,
+    work: &MigrateWork,
+    report: &MigrateReport,
+) -> Result<String, (Reason, String)> {
     let now = state.inputs.now;
     let spec = &state.inputs.operation.spec;
     let is_complete = report.phase == MigratePhase::Done;
@@ -397,7 +417,7 @@ pub(crate) fn ended(
 /// Returns the failure reason and message for a sync pass that has not brought its target up to date.
 pub(crate) fn why_incomplete(state: &State<'_>, work: &MigrateWork, report: &MigrateReport) -> (Reason, String) {
     let result = report.result.as_deref().cloned().unwrap_or_default();
-    let pass_rules = if let Task::Mirror { rules, .. } = work.task() { *rules } else { rules::of(state) };
+    let pass_rules = if let Task::Mirror { rules, .. } = work.task() { *rules } else { MirrorRules::default() };
     let stopped = |effect: &str| {
         // If no rule explains the stop, it was the limit on deletions, which is the only rule that older agents know.
         let refusal = pass_rules.refusal(&result.changes).unwrap_or(Refusal::TooManyDeletions);

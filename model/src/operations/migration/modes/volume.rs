@@ -8,7 +8,7 @@ use crate::datasets::dataset_controller::rescan;
 use crate::kinds::{Dataset, MigrateMode, OperationPhase};
 use crate::operations::migration::context::{Next, State};
 use crate::operations::migration::start::{self, Request};
-use crate::operations::migration::{accounts, external, location, rules, synced_claims};
+use crate::operations::migration::{accounts, external, location, rules, synced_claims, undo};
 use crate::protocol::desired::{MigrateWork, Task};
 use crate::protocol::report::{MigratePhase, MigrateReport};
 use crate::reason::Reason;
@@ -51,7 +51,8 @@ pub(crate) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
     }
 
     // Set the default limit on deletions: a copy deletes nothing.
-    let mut rules = rules::of(state);
+    let can_keep = false;
+    let mut rules = rules::of(state, can_keep);
     if operation.spec.mode == MigrateMode::Copy {
         rules.max_delete.get_or_insert(0);
     } else if rules.delete_foreign {
@@ -81,6 +82,7 @@ pub(crate) fn ended(state: &mut State<'_>, cluster: &str, work: &MigrateWork, re
     accounts::record(state, work, report);
     let result = report.result.as_deref().cloned().unwrap_or_default();
     rules::remarks(&result.changes, result.stopped_by).into_iter().for_each(|remark| state.note(remark));
+    undo::note_unkept(state, work, report);
     let leftover_check = synced_claims::end(state, cluster, work, report);
     let Some(version) = report.version.as_ref().filter(|_| report.phase == MigratePhase::Done) else {
         let (reason, message) = mirror::why_incomplete(state, work, report);

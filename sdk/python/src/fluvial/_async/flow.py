@@ -86,6 +86,7 @@ class AsyncSteps(ABC):
         max_delete: int | None = None,
         allow_empty: bool = False,
         allow_stale: bool = False,
+        keep: str | int | None = None,
         keep_foreign: bool = False,
         delete_before: bool = False,
         delete_foreign: bool = False,
@@ -115,6 +116,7 @@ class AsyncSteps(ABC):
             max_delete: Stop if more files would be removed. Default: half.
             allow_empty: Let a source without files empty the copy.
             allow_stale: If the source cannot be listed, read another copy instead of failing.
+            keep: How long the copy keeps replaced and removed files, such as `30d`. `0` keeps none. Default: `7d`.
             keep_foreign: Stop rather than replace or take over a file that Fluvial did not write.
             delete_before: Remove the files that have left the source before copying, to make room.
             delete_foreign: Make an exact mirror: also remove files that Fluvial did not write, within `max_delete`.
@@ -152,7 +154,7 @@ class AsyncSteps(ABC):
             keepLocks=keep_locks,
         )
         spec |= _enabled(takeOver=take_over, serverSide=server_side, keepOwners=keep_owners, noDelete=no_delete)
-        spec |= compact(bytesPerSecond=bytes_per_second(bwlimit), through=through)
+        spec |= compact(bytesPerSecond=bytes_per_second(bwlimit), through=through, keep=None if keep is None else str(keep))
         if follow:
             spec["follow"] = compact(intervalSeconds=interval)
         return self._migration("sync", spec | _classes(storage_class, restore_archived), options)
@@ -192,6 +194,7 @@ class AsyncSteps(ABC):
         deadline: int | None = None,
         max_delete: int | None = None,
         allow_empty: bool = False,
+        keep: str | int | None = None,
         keep_foreign: bool = False,
         delete_before: bool = False,
         delete_foreign: bool = False,
@@ -219,6 +222,7 @@ class AsyncSteps(ABC):
             deadline: Fail if the source still changes this many seconds after the first pass. Default: 30.
             max_delete: As for `sync`.
             allow_empty: As for `sync`.
+            keep: As for `sync`.
             keep_foreign: As for `sync`.
             delete_before: As for `sync`.
             delete_foreign: As for `sync`.
@@ -240,7 +244,7 @@ class AsyncSteps(ABC):
             options: See `StepOptions`.
 
         """
-        spec = compact(mode="cutover", deadlineSeconds=deadline, maxDelete=max_delete)
+        spec = compact(mode="cutover", deadlineSeconds=deadline, maxDelete=max_delete, keep=None if keep is None else str(keep))
         spec |= _enabled(
             allowEmpty=allow_empty, keepForeign=keep_foreign, deleteBefore=delete_before, deleteForeign=delete_foreign
         )

@@ -78,9 +78,12 @@ impl FileHistory<'_> {
         let mut items = Vec::new();
         let mut latest_entry = &Value::Null;
         for (time, info, entry) in timeline {
-            let previous_entry = std::mem::replace(&mut latest_entry, entry);
+            // Displaced files were never the dataset's, so they stand outside the comparison.
+            let is_displaced = info.version.is_displaced();
+            let previous_entry = if is_displaced { &Value::Null } else { std::mem::replace(&mut latest_entry, entry) };
             let change = match (previous_entry, entry) {
                 (Value::Null, Value::Null) => continue,
+                _ if is_displaced => "displaced",
                 (Value::Null, _) => "added",
                 (_, Value::Null) => "removed",
                 _ if is_same(previous_entry, entry) => "same",
@@ -121,6 +124,11 @@ impl FileHistory<'_> {
             }
         }
         Ok(None)
+    }
+
+    /// Whether the version with this number has the path as a file or a link.
+    pub(super) async fn has_file(&self, version: u64) -> Result<bool> {
+        Ok(self.entry(version).await?["type"].as_str().is_some_and(|kind| kind != "directory"))
     }
 
     /// Whether the version with this number has the path.

@@ -74,9 +74,16 @@ pub(crate) async fn run(client: &Client, namespace: &str, request: Request<'_>) 
     let place = if local_path.is_some() { typed_place.to_owned() } else { redacted(typed_place) };
     ensure!(
         !holders.is_empty(),
-        "{place} lies in no source or copy that this fleet knows, so it has no earlier versions; `fluvial protect` keeps \
-         them from now on, and `fluvial sync` fetches files from any place"
+        "{place} lies in no source or copy that this fleet knows, so it has no earlier versions; `fluvial sync` \
+         fetches files from any place"
     );
+    // A file that a sync has displaced at this very path comes first, because it exists nowhere else.
+    for Holder { dataset, path, .. } in holders.iter().filter(|holder| holder.is_copy) {
+        let history = FileHistory { client, namespace, name: dataset, file: path, output: Form::Table };
+        if let Some(version) = find_displaced(&history, request.at).await? {
+            return restore(&history, &Request { place: &place, ..request }, None, &version).await;
+        }
+    }
     for Holder { dataset, path, is_copy } in &holders {
         let history = FileHistory { client, namespace, name: dataset, file: path, output: Form::Table };
         // Only a path in a source may be restored in place. In a copy, the next sync would undo the change.
@@ -87,6 +94,23 @@ pub(crate) async fn run(client: &Client, namespace: &str, request: Request<'_>) 
         }
     }
     bail!("no version has {place}: it may be excluded, or was never there during a sync")
+}
+
+/// Finds the newest kept version of displaced files that has the path as a file, among all or as the number `at`.
+async fn find_displaced(history: &FileHistory<'_>, at: Option<&str>) -> Result<Option<Version>> {
+    let versions = list_versions(history.client, history.namespace, history.name, None).await?;
+    for VersionInfo { version, readable, .. } in versions.into_iter().rev() {
+        let is_asked_for = at.is_none_or(|at| at == version.number.to_string());
+        if version.is_displaced() && readable && is_asked_for && history.has_file(version.number).await? {
+            return Ok(Some(version));
+        }
+    }
+    Ok(None)
+}
+
+/// Whether files of a version can be read, although it may have lost some.
+const fn has_files(info: &VersionInfo) -> bool {
+    info.readable || info.incomplete
 }
 
 /// Chooses the version to restore: the one that `--at` names, or else the newest readable one that has the path.
@@ -123,16 +147,19 @@ async fn choose_version(
     }
     // Prefer the newest version whose files can still be read. It may be an older one that only an outdated copy still
     // has.
-    let readable_versions: Vec<VersionInfo> = versions.into_iter().filter(|info| info.readable).collect();
+    let mut readable_versions: Vec<VersionInfo> = versions.into_iter().filter(has_files).collect();
+    // Displaced files were never the source's, so they come last.
+    readable_versions.sort_by_key(|info| !info.version.is_displaced());
     require_readable(history.newest(&readable_versions).await?.unwrap_or(newest), place).map(Some)
 }
 
 /// Returns the version if its files can still be read, and otherwise an error that says so.
-fn require_readable(VersionInfo { version, readable, .. }: VersionInfo, place: &str) -> Result<Version> {
+fn require_readable(info: VersionInfo, place: &str) -> Result<Version> {
+    let is_readable = has_files(&info);
+    let version = info.version;
     ensure!(
-        readable,
-        "{place} is in version {}, which no copy keeps any more, so only a backup can have it; `fluvial protect` keeps \
-         earlier versions from now on",
+        is_readable,
+        "{place} is in version {}, which no copy keeps any more, so only a backup can have it",
         version.number
     );
     Ok(version)

@@ -116,6 +116,9 @@ pub struct CopyAccount {
     /// Whether these counts are out of date, because a later pass found changes and stopped before it copied them.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_outdated: bool,
+    /// Whether a CopyRule or a drain has started the pass.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_by_rule: bool,
 }
 
 impl DatasetCopy {
@@ -184,6 +187,13 @@ impl DatasetCopy {
         self.outage.is_none() && version.roots().any(|root| self.holds_whole(root))
     }
 
+    /// How many files have left the source and stay in the copy because a user's sync did not remove them, as with
+    /// `noDelete`. No version needs them, so the copy may have their last bytes.
+    pub fn archived_files(&self) -> u64 {
+        let account = self.account.as_ref().filter(|account| !account.is_by_rule && self.rule.is_empty());
+        account.map_or(0, |account| account.counts.retained)
+    }
+
     /// Whether the copy is Ready, and its own files are the version with this root.
     pub fn is_ready_with(&self, root: &str) -> bool {
         self.state == CopyState::Ready && self.root == root
@@ -229,8 +239,8 @@ pub struct KeepStatus {
     /// roots of this copy that were found to lack that version's files.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub lacking: BTreeMap<String, Vec<String>>,
-    /// Whether the mirror occupies the whole Storage. There is then no directory beside it for set-aside files, so it
-    /// keeps no earlier versions.
+    /// Whether the mirror occupies the whole Storage. The Storage then has no claim for it, and its set-aside files lie
+    /// inside it.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub fills_storage: bool,
     /// Whether the last sync asked for a specific version. CopyRules and drains then leave the mirror at that version,
@@ -245,6 +255,8 @@ pub struct KeepStatus {
     /// the source adds them.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub lacks_attributes: bool,
+    /// How many runs of passes have set aside files that no version had. Their agent remembers any later ones.
+    pub displacing_runs: Option<u32>,
     /// The DataMigrate whose pass is updating the mirror.
     pub pass: Option<String>,
     /// The copy, as `STORAGE=URI`, that will take over this copy's kept versions. This copy is removed afterwards.

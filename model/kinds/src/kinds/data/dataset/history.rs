@@ -64,7 +64,7 @@ pub struct Version {
     /// whether the sources still have the version.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub awaited_scan: Option<u64>,
-    /// Set while the copies of a CopyRule keep the version's files.
+    /// Set while copies keep the version's files, for a CopyRule or so that a sync can be undone.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub restore_point: Option<RestorePoint>,
     /// The jobs that wrote the version.
@@ -130,7 +130,7 @@ impl KnownDigests {
     }
 }
 
-/// When the copies of a CopyRule had a version, and for how long they keep it afterwards.
+/// When copies had a version, and for how long they keep it afterwards.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct RestorePoint {
@@ -146,8 +146,27 @@ pub struct RestorePoint {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<crate::schema::Time>")]
     pub extended_time: Option<Timestamp>,
-    /// The rule's `keep` in seconds, counted from `supersededTime`.
+    /// The `keep` of the rule or the sync in seconds, counted from `supersededTime`.
     pub keep_seconds: u32,
+    #[serde(skip_serializing_if = "KeptFor::is_rule")]
+    pub kept_for: KeptFor,
+}
+
+/// What has made a restore point. All copies of a CopyRule keep its points. Those of a sync or a follower are only in the
+/// copy that it has changed.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum KeptFor {
+    #[default]
+    Rule,
+    Sync,
+    Follower,
+}
+
+impl KeptFor {
+    pub const fn is_rule(&self) -> bool {
+        matches!(self, Self::Rule)
+    }
 }
 
 impl RestorePoint {
@@ -193,6 +212,16 @@ impl Version {
         let last_end = self.replaced_time.unwrap_or(if is_current { Timestamp::MAX } else { last_start });
         let starts = std::iter::once(self.time).chain(self.gaps.iter().map(|gap| gap.until));
         starts.zip(self.gaps.iter().map(|gap| gap.from).chain([last_end])).map(|(start, end)| start..=end)
+    }
+
+    /// Whether the version is a restore point of a CopyRule.
+    pub fn is_protected(&self) -> bool {
+        self.restore_point.is_some_and(|point| point.kept_for.is_rule())
+    }
+
+    /// Whether the version has only files that a sync displaced at its target, and so was never a state of the dataset.
+    pub fn is_displaced(&self) -> bool {
+        self.cause == Cause::Displaced
     }
 
     /// When the version last became current.
@@ -244,6 +273,9 @@ pub enum Cause {
     Migration,
     Backup,
     Restore,
+    /// The version was never the dataset's. It has the files that a sync replaced or removed at its target, and that no
+    /// other version had.
+    Displaced,
 }
 
 impl Cause {
@@ -257,6 +289,7 @@ impl Cause {
             Self::Migration => "migration",
             Self::Backup => "backup",
             Self::Restore => "restore",
+            Self::Displaced => "displaced",
         }
     }
 }

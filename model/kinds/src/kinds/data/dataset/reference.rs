@@ -118,7 +118,7 @@ pub(super) fn by_time(
     let rest_of_second = SignedDuration::from_nanos(if time.subsec_nanosecond() == 0 { 999_999_999 } else { 0 });
     let latest = time.checked_add(rest_of_second).unwrap_or(time);
     // Rank each version by its last period that began by `latest`: by its end, then its start, then the number.
-    let ranked = versions.iter().filter_map(|version| {
+    let ranked = versions.iter().filter(|version| !version.is_displaced()).filter_map(|version| {
         let period = version.periods(version.number == current).filter(|period| *period.start() <= latest).last()?;
         Some((version, (latest.min(*period.end()), *period.start(), version.number)))
     });

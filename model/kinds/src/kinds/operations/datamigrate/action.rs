@@ -6,6 +6,7 @@
 //! them. The options in `spec.copy` are not part of an action: `check_copy_options` says which modes have them.
 
 use super::{DataMigrateSpec, Follow, MigrateMode};
+use crate::kinds::duration::keep_seconds;
 
 /// The work that a spec asks for, with the options that apply to it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -32,6 +33,7 @@ pub enum MigrateAction<'a> {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct MirrorOptions<'a> {
     pub allow_empty: bool,
+    pub keep_seconds: u32,
     pub keep_foreign: bool,
     pub delete_before: bool,
     pub delete_foreign: bool,
@@ -123,6 +125,7 @@ impl DataMigrateSpec {
     pub fn action(&self) -> MigrateAction<'_> {
         let mirror = MirrorOptions {
             allow_empty: self.allow_empty,
+            keep_seconds: keep_seconds(self.keep.as_ref()),
             keep_foreign: self.keep_foreign,
             delete_before: self.delete_before,
             delete_foreign: self.delete_foreign,
@@ -184,6 +187,7 @@ impl DataMigrateSpec {
             ("relocateTables", self.relocate_tables, cutover),
             ("deadlineSeconds", self.deadline_seconds.is_some(), cutover),
             ("allowEmpty", self.allow_empty, mirror),
+            ("keep", self.keep.is_some(), mirror),
             ("keepForeign", self.keep_foreign, mirror),
             ("deleteBefore", self.delete_before, mirror),
             ("deleteForeign", self.delete_foreign, mirror),
@@ -226,7 +230,7 @@ mod tests {
             "follow": {}, "allowStale": true, "noDelete": true, "maxReplace": 1, "repair": true, "oldSource": true,
             "undo": true, "sourceLost": true, "allowLeftOut": true, "relocateTables": true, "deadlineSeconds": 1,
             "allowEmpty": true, "keepForeign": true, "deleteBefore": true, "deleteForeign": true,
-            "through": "a", "abandonChanges": true,
+            "through": "a", "abandonChanges": true, "keep": "0",
         });
         for mode in ["copy", "move", "sync", "verify", "cutover"] {
             let plain = spec(json!({ "mode": mode }));

@@ -178,6 +178,7 @@ impl DataMigrate {
     pub(super) fn check_combinations(&self, spec_path: &Path, errors: &mut FieldErrors) {
         let spec = &self.spec;
         // Check the options for writing a mirror.
+        crate::kinds::duration::validate_keep(spec.keep.as_ref(), &spec_path.key("keep"), errors);
         if spec.delete_foreign && spec.keep_foreign {
             errors.push(&spec_path.key("deleteForeign"), "contradicts keepForeign");
         }

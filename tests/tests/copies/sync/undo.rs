@@ -1,0 +1,220 @@
+//! What a sync replaces or removes can be got back, and what happens where it cannot be kept.
+
+use std::fs;
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use fluvial_tests::federation::{Api, DEADLINE, Up};
+use fluvial_tests::servers::memory_s3::{MemoryS3, Verdict};
+use fluvial_tests::servers::minio::Minio;
+use fluvial_tests::tree;
+use fluvial_tests::wait::wait_for;
+
+use super::protection::{column, until_rows};
+use super::{run, small_dataset};
+
+const POINTS: &str = "select version from versions where restore_point order by 1";
+
+fn read(path: impl AsRef<Path>) -> String {
+    fs::read_to_string(path).unwrap()
+}
+
+/// The contents of the files that the copies in a Storage have set aside, sorted.
+fn kept_files(storage: &Path) -> Vec<String> {
+    let entries = |directory: &Path| fs::read_dir(directory).into_iter().flatten().map(|entry| entry.unwrap().path());
+    let areas = entries(&storage.join(".fluvial-versions")).filter(|area| area.file_name().unwrap().len() == 16);
+    let mut contents = Vec::from_iter(areas.flat_map(|area| entries(&area)).flat_map(fs::read_to_string));
+    contents.sort();
+    contents
+}
+
+#[track_caller]
+fn until_kept(storage: &Path, expected: &[&str]) {
+    wait_for(DEADLINE, "the kept files", || {
+        let found = kept_files(storage);
+        if found == expected { Ok(()) } else { Err(found) }
+    });
+}
+
+/// Runs `fluvial restore` for a path in a copy, and returns what it has written to the current directory.
+#[track_caller]
+fn restored_from(api: &Api, path: &Path) -> String {
+    let here = tempfile::tempdir().unwrap();
+    let output = api.command().arg("restore").arg(path).current_dir(here.path()).output().unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    read(fs::read_dir(here.path()).unwrap().next().unwrap().unwrap().path())
+}
+
+// Promise: sync/displaced
+// Promise: sync/keep
+#[test]
+fn restore_brings_back_what_quiet_syncs_have_removed_and_replaced() {
+    let up = Up::start(1, &["a"]);
+    let api = &up.api;
+    let (source, copy) = (up.folder().join("photos"), up.folder().join("disk/photos"));
+    fs::create_dir(&source).unwrap();
+    (0..8).for_each(|n| fs::write(source.join(n.to_string()), format!("original {n}")).unwrap());
+    let sync = format!("sync {} --to {}", source.display(), copy.display());
+    run(api, &sync, 0, "verified 8 files");
+    run(api, &sync, 0, "up to date");
+    assert_eq!((column(api, POINTS), kept_files(&up.folder().join("disk"))), (vec![], vec![]));
+
+    for removed in [0..4, 4..6, 6..7] {
+        removed.for_each(|n| fs::remove_file(source.join(n.to_string())).unwrap());
+        run(api, &format!("{sync} -q"), 0, "");
+    }
+    fs::write(source.join("7"), "").unwrap();
+    fs::write(copy.join("notes"), "only at the target").unwrap();
+    fs::write(source.join("notes"), "other notes").unwrap();
+    run(api, &sync, 0, "1 old file that no version had is kept for 7 days as photos@6");
+    assert_eq!(tree::difference(&source, &copy), "");
+    assert_eq!(column(api, "select version from datasets"), ["5"]);
+    run(api, "dataset versions photos:notes", 0, "displaced");
+    run(api, "dataset diff photos", 0, "~ 7");
+
+    assert_eq!(restored_from(api, &copy.join("notes")), "only at the target");
+    run(api, &format!("restore {}/7 --at 1 --force", source.display()), 0, "");
+    for n in 0..7 {
+        run(api, &format!("restore {}/{n}", source.display()), 0, "");
+    }
+    (0..8).for_each(|n| assert_eq!(read(source.join(n.to_string())), format!("original {n}")));
+    run(api, "verify photos", 0, "is intact");
+}
+
+// Promise: sync/displaced
+// Promise: sync/kept-inside
+#[test]
+fn a_copy_that_fills_its_bucket_or_folder_keeps_old_files_too() {
+    let up = Up::start(1, &["a"]);
+    let minio = Minio::start();
+    let api = &up.api;
+    let source = small_dataset(api, up.folder());
+    minio.create_bucket("whole");
+    api.s3_storage("cloud", "a", "whole", &minio);
+    fs::create_dir_all(up.folder().join("one")).unwrap();
+    let sync = |flags: &str, expected: &str| {
+        ["cloud", "one"].map(|storage| run(api, &format!("sync d --to {storage} --path / --wait{flags}"), 0, expected))
+    };
+    sync("", "verified 10 files");
+    assert_eq!(minio.keys("whole").len(), 10);
+
+    fs::remove_file(source.join("1")).unwrap();
+    fs::write(source.join("2"), "edited").unwrap();
+    minio.put_object("whole", "theirs", b"in the bucket");
+    fs::write(up.folder().join("one/theirs"), "in the folder").unwrap();
+    sync(" --delete-foreign", "1 old file that no version had is kept");
+    for said in sync("", "up to date") {
+        assert!(!said.contains("except"), "{said}");
+    }
+    run(api, "verify d", 0, "intact");
+    for (file, contents) in [("1:1", "file 1"), ("1:2", "file 2"), ("3:theirs", "bucket"), ("4:theirs", "folder")] {
+        run(api, &format!("dataset cat d@{file}"), 0, contents);
+    }
+
+    for said in sync(" --keep 0", "given up 2 restore points") {
+        assert!(!said.contains("except"), "{said}");
+    }
+    assert_eq!((minio.keys("whole").len(), kept_files(&up.folder().join("one"))), (9, vec![]));
+}
+
+// Promise: sync/keep
+// Promise: sync/keep-none
+#[test]
+fn old_files_go_when_their_time_is_over_or_with_keep_0() {
+    let up = Up::start(1, &["a"]);
+    let api = &up.api;
+    let source = small_dataset(api, up.folder());
+    let storage = up.folder().join("one");
+    let sync_after_edit = |file: &str, flags: &str, expected: &str| {
+        fs::write(source.join(file), "edited").unwrap();
+        run(api, &format!("sync d --to one --wait{flags}"), 0, expected);
+    };
+    run(api, "sync d --to one --wait --keep soon", 1, "must be a duration");
+    run(api, "sync d --to one --wait", 0, "");
+    sync_after_edit("1", " --keep 1s", "1 changed");
+    until_rows(api, POINTS, &[]);
+    until_kept(&storage, &[]);
+
+    sync_after_edit("2", "", "1 changed");
+    assert_eq!(kept_files(&storage), ["file 2"]);
+    run(api, "dataset tag d release", 0, "");
+    sync_after_edit("3", " --keep 0", "given up 1 restore point");
+    until_kept(&storage, &["file 3"]);
+
+    fs::write(storage.join("d/new"), "theirs").unwrap();
+    sync_after_edit("new", " --keep 0", "nothing was kept of 1 replaced or removed file: the sync has --keep 0");
+    until_kept(&storage, &["file 3"]);
+}
+
+// Promise: sync/not-undoable
+#[test]
+fn without_the_right_to_keep_them_other_peoples_files_are_replaced_only_with_consent() {
+    let is_denied = Arc::new(AtomicBool::new(false));
+    let gate = is_denied.clone();
+    let store = MemoryS3::start_with_gate(move |request| {
+        let path = request.uri.path();
+        let is_kept_file = path.contains(".fluvial-versions/") && !path.contains("/claims/");
+        let is_refused = is_kept_file && request.method == "PUT" && gate.load(Ordering::SeqCst);
+        if is_refused { Verdict::Deny } else { Verdict::Pass }
+    });
+    let up = Up::start(1, &["a"]);
+    let api = &up.api;
+    let source = small_dataset(api, up.folder());
+    let options = MemoryS3::options(&store.endpoint()).join(" ");
+    run(api, &format!("storage create cloud --cluster a --uri s3://bucket {options}"), 0, "");
+    run(api, "sync d --to cloud --wait", 0, "verified 10 files");
+    is_denied.store(true, Ordering::SeqCst);
+
+    fs::write(source.join("1"), "edited").unwrap();
+    run(api, "sync d --to cloud --wait", 0, "nothing was kept of 1 replaced or removed file");
+    assert_eq!(store.get_object("bucket", "d/1").unwrap(), "edited");
+
+    store.put_object("bucket", "d/notes", b"theirs");
+    fs::write(source.join("notes"), "other notes").unwrap();
+    run(api, "sync d --to cloud --wait", 1, "--keep 0 replaces it for good");
+    assert_eq!(store.get_object("bucket", "d/notes").unwrap(), "theirs");
+    run(api, "sync d --to cloud --wait --keep 0", 0, "nothing was kept");
+    assert_eq!(store.get_object("bucket", "d/notes").unwrap(), "other notes");
+}
+
+// Promise: sync/not-undoable
+#[test]
+fn a_storage_without_room_for_old_files_gets_the_new_ones_and_says_so() {
+    let up = Up::start(1, &["a"]);
+    let api = &up.api;
+    let source = small_dataset(api, up.folder());
+    api.kubectl(&["patch", "storage", "one", "--type=merge", "-p", r#"{"spec": {"capacityBytes": 62}}"#]).unwrap();
+    run(api, "sync d --to one --wait", 0, "verified 10 files");
+    fs::write(source.join("1"), "FILE 1").unwrap();
+    run(api, "sync d --to one --wait", 0, "nothing was kept of 1 replaced or removed file: the target has no room");
+    assert_eq!(tree::difference(&source, &up.folder().join("one/d")), "");
+    run(api, "verify d", 0, "is intact");
+}
+
+// Promise: protection/archives
+#[test]
+fn a_rule_does_not_take_over_an_archive() {
+    let up = Up::start(1, &["a"]);
+    let api = &up.api;
+    let source = small_dataset(api, up.folder());
+    let archive = up.folder().join("one/d");
+    run(api, "sync d --to one --no-delete --wait", 0, "");
+    (0..3).for_each(|n| fs::remove_file(source.join(n.to_string())).unwrap());
+    run(api, "sync d --to one --no-delete --wait", 0, "");
+    assert_eq!(kept_files(&up.folder().join("one")), [""; 0]);
+    for flags in ["--dry-run", "--wait"] {
+        run(api, &format!("protect d --to one {flags}"), 1, "has 3 files that the source no longer has");
+    }
+    // A rule that chooses the Storage by itself stops before its first pass there.
+    api.kubectl(&["delete", "storage", "two"]).unwrap();
+    fs::write(source.join("new"), "new").unwrap();
+    run(api, "dataset rescan d --wait", 0, "");
+    run(api, "protect d --copies 1 --wait", 1, "has 3 files that the source no longer has");
+    assert_eq!(read(archive.join("0")), "file 0");
+
+    run(api, "sync d --to one --wait", 0, "3 removed");
+    run(api, "protect d --wait", 0, "1 copy");
+    run(api, &format!("restore {}/0", source.display()), 0, "");
+    assert_eq!(read(source.join("0")), "file 0");
+}
