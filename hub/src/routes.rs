@@ -51,6 +51,7 @@ pub(crate) mod agents;
 mod datasets;
 mod fleet;
 mod handler;
+pub(crate) mod health;
 mod locations;
 mod log;
 mod lookup;

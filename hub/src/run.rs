@@ -579,7 +579,7 @@ fn api_state(
         memory: memory.account(""),
         watches: Watches::default(),
         namespaces: namespaces.clone(),
-        deleted_runtimes: Default::default(),
+        deleted_with_dataset: Default::default(),
         check_runtimes: planner::check_runtimes,
     }
 }

@@ -39,6 +39,6 @@ pub use fluvial_base::{
 use fluvial_kinds::substitution;
 pub use fluvial_kinds::{
     about, access, binding, catalog, cloud_variables, cloudevent, cutover_plan, default_roles, dialect, display, field,
-    grants, kinds, last_caches, meta, names, orphan, readiness, redundancy, registration, resource, rule_change,
-    schema, search, selector, tolerant, uri, usage,
+    grants, kinds, loss, meta, names, orphan, readiness, redundancy, registration, resource, rule_change, schema,
+    search, selector, tolerant, uri, usage,
 };

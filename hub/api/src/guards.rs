@@ -6,7 +6,7 @@ pub(crate) mod fleet_keys;
 pub(crate) mod flow_steps;
 pub(crate) mod identities;
 pub mod impersonation;
-pub(crate) mod last_caches;
+pub(crate) mod loss;
 pub(crate) mod restore_scope;
 pub(crate) mod shared_inputs;
 pub(crate) mod shared_mounts;

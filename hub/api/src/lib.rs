@@ -11,7 +11,7 @@
 //! [`AuthorizationCache`] to the request).
 
 pub mod catalog;
-pub mod deleted_runtimes;
+pub mod deleted_with_dataset;
 pub mod describing;
 mod fields;
 mod grant_warnings;

@@ -14,7 +14,7 @@ use futures::future::BoxFuture;
 use http::{Extensions, StatusCode};
 use serde_json::Value;
 
-use super::deleted_runtimes::DeletedRuntimes;
+use super::deleted_with_dataset::DeletedWithDataset;
 use super::namespaces::Namespaces;
 use super::watches::Watches;
 use crate::catalog::QueryEngine;
@@ -47,7 +47,7 @@ pub struct ApiState {
     pub catalog: Arc<QueryEngine>,
     pub watches: Watches,
     pub namespaces: Namespaces,
-    pub deleted_runtimes: DeletedRuntimes,
+    pub deleted_with_dataset: DeletedWithDataset,
     pub check_runtimes: RuntimeCheck,
     /// The share of the hub's memory budget that the request's user has.
     pub memory: Account,

@@ -199,7 +199,7 @@ async fn orphan(objects: &Objects, now: Timestamp, owner: &Found, dependents: &[
     edit(objects, now, owner.kind, &owner.meta, |object| drop_finalizer(object, ORPHAN_FINALIZER)).await.map(drop)
 }
 
-/// Deletes a dependent if all its owners are gone. Returns whether the dependent was deleted.
+/// Deletes a dependent if all its owners are gone, unless a last copy would go with it. Returns whether it was deleted.
 async fn delete_if_ownerless(
     objects: &Objects,
     now: Timestamp,
@@ -210,6 +210,9 @@ async fn delete_if_ownerless(
             return Ok(false);
         }
     }
+    if crate::loss::concerns(&kind.info) && Box::pin(loses_unasked(objects, kind, meta)).await? {
+        return Ok(false);
+    }
     let preconditions = Preconditions { uid: Some(meta.uid.clone()), resource_version: None };
     let how = Deletion { preconditions, ..Deletion::default() };
     match delete_object(objects, now, kind, &meta.namespace, &meta.name, &how).await {
@@ -217,6 +220,18 @@ async fn delete_if_ownerless(
         Err(ApiError::NotFound(_) | ApiError::Conflict { .. }) => Ok(false),
         Err(error) => Err(error),
     }
+}
+
+/// Whether deleting an object would lose the last copy of something, and the object lacks the annotation that allows it.
+async fn loses_unasked(objects: &Objects, kind: &Kind, meta: &Meta) -> Result<bool, ApiError> {
+    let Some(object) = crate::loss::metadata(objects, kind, &meta.namespace, &meta.name).await? else {
+        return Ok(false);
+    };
+    if fluvial_kinds::loss::is_allowed_by(&object) {
+        return Ok(false);
+    }
+    let affected = crate::loss::of_deletion(objects, &kind.info, &[object]).await?;
+    Ok(affected.iter().any(|affected| !affected.loss.lost.is_empty()))
 }
 
 /// Whether an object's JSON mentions owners or a deletion timestamp. Searching the text is much faster than decoding

@@ -9,6 +9,7 @@
 pub mod access;
 pub mod admission;
 pub mod audit;
+pub mod belongings;
 pub mod clock;
 pub mod copies;
 pub mod defaults;
@@ -16,6 +17,7 @@ pub mod delete;
 pub mod garbage;
 pub mod grants;
 pub mod liveness;
+pub mod loss;
 pub mod namespaces;
 pub mod objects;
 pub mod oidc;

@@ -84,6 +84,9 @@ pub enum ApiError {
     Conflict { subject: Subject, message: String },
     #[error("{message}")]
     NotNow { message: String },
+    /// The request would lose the last copy of something, and lacks the consent to that.
+    #[error("{message}")]
+    LastCopy { message: String },
     #[error("{message}")]
     Expired { message: String },
     #[error("the body has more than {limit} bytes")]
@@ -154,6 +157,7 @@ impl ApiError {
             Self::NotAcceptable { .. } => (StatusCode::NOT_ACCEPTABLE, "NotAcceptable"),
             Self::AlreadyExists(_) => (StatusCode::CONFLICT, "AlreadyExists"),
             Self::Conflict { .. } | Self::NotNow { .. } => (StatusCode::CONFLICT, "Conflict"),
+            Self::LastCopy { .. } => (StatusCode::CONFLICT, fluvial_kinds::loss::REASON),
             Self::Expired { .. } => (StatusCode::GONE, "Expired"),
             Self::VersionGone { .. } => (StatusCode::GONE, "VersionGone"),
             Self::SourceChanged { .. } => (StatusCode::CONFLICT, "SourceChanged"),

@@ -4,38 +4,29 @@
 //! Invariants: a health check that finds nothing new writes nothing to the store; a single failed check does not start
 //! an outage; a failure to reach the agent does not count as a failure of the Storage.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
 
-use fluvial_model::grants::Need;
-use fluvial_model::kinds::{Cluster, ClusterState, Dataset, Outage, Storage};
+use fluvial_model::kinds::{Dataset, Outage, Storage};
 use fluvial_model::meta::ConditionStatus;
 use fluvial_model::quoting::sql_literal;
 use fluvial_model::readiness::{Health, READY, Readiness};
 use fluvial_model::reason::Reason;
 use fluvial_model::routing::availability::{self, HealthChecker};
-use fluvial_model::routing::route;
 use fluvial_model::storage_check::CheckedCopy;
-use fluvial_model::tenancy::lending;
-use fluvial_model::tenancy::residency::maintenance_clusters;
-use fluvial_model::uri::Uri;
-use fluvial_proto::v1::CheckStorage;
-use fluvial_proto::v1::ask::Question;
-use fluvial_raft::Consistency;
 use futures::future::BoxFuture;
 use jiff::Timestamp;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
-use serde_json::json;
 use tokio::time::Instant;
 use tracing::{debug, warn};
 
 use super::catch_up;
 use super::storage_loop::StorageController;
 use super::store::{query, update};
-use crate::reads::{clusters, lend, secrets};
 use crate::routes::RoutesState;
-use crate::routes::agents::{AgentRequestError, ask};
+use crate::routes::agents::AgentRequestError;
+use crate::routes::health::{look_for, path_in, relevant_clusters};
 use crate::status::ApiError;
 
 /// The default pace for a Storage that is a local folder: the pause between two checks, and the copies per check.
@@ -44,8 +35,6 @@ const FOLDER_PACE: Pace = Pace { pause: Duration::from_secs(5), copies: 64 };
 const SERVER_PACE: Pace = Pace { pause: Duration::from_secs(10), copies: 4 };
 /// The pause between checks during an outage, or after an agent has not answered.
 const OUTAGE_PAUSE: Duration = Duration::from_secs(3);
-/// The timeout of one health check, so that an agent that hangs does not keep another agent from taking over.
-const TIMEOUT: Duration = Duration::from_secs(15);
 /// How long the answer that nothing depends on a Storage is reused, as a multiple of the time that its query took. That
 /// query is costly, because it reads the rows of all the Storage's copies.
 const IDLE_PAUSE_FACTOR: u32 = 100;
@@ -142,32 +131,6 @@ pub(super) fn pace(storage: &Storage) -> Pace {
     Pace { pause, ..usual }
 }
 
-/// Returns the clusters that could run a Storage's health check, by name: the Storage's own cluster and, if that may
-/// not suffice, the other clusters that the grants allow to access the Storage.
-pub(super) async fn relevant_clusters(
-    state: &RoutesState,
-    storage: &Storage,
-) -> Result<BTreeMap<String, Cluster>, ApiError> {
-    let own_cluster =
-        state.objects.get::<Cluster>("", &storage.spec.cluster, Consistency::Stale).await?.map(|stored| stored.object);
-    let needs_identity = storage.spec.options.contains_key(lending::OPTION);
-    // Another cluster is needed only to lend its cloud identity, or to reach a remote Storage whose own cluster is not
-    // ready.
-    let own_is_enough = !needs_identity
-        && (storage.is_local() || own_cluster.as_ref().is_none_or(|cluster| cluster.state() == ClusterState::Ready));
-    let candidates =
-        if own_is_enough { Vec::from_iter(own_cluster) } else { clusters(&state.objects, needs_identity).await? };
-    let mut clusters_by_name: BTreeMap<_, _> =
-        candidates.into_iter().map(|cluster| (cluster.metadata.name.clone(), cluster)).collect();
-    if !own_is_enough {
-        let grants = fluvial_hub_core::grants::load(&state.objects).await?;
-        let allowed_names =
-            maintenance_clusters(&grants, &Need::Storage(storage.metadata.name.clone()), &clusters_by_name);
-        clusters_by_name.retain(|name, _| *name == storage.spec.cluster || allowed_names.contains(name));
-    }
-    Ok(clusters_by_name)
-}
-
 /// Asks an agent to check the Storage and the next batch of its copies, and stores what has changed.
 async fn check_once(state: &RoutesState, storage: &Storage, check: &mut HealthCheck) -> Result<(), ApiError> {
     // Choose the cluster whose agent runs the check.
@@ -200,7 +163,8 @@ async fn check_once(state: &RoutesState, storage: &Storage, check: &mut HealthCh
     let (rows, copies): (Vec<Row>, Vec<CheckedCopy>) = rows
         .into_iter()
         .filter_map(|row| {
-            path_in(storage, &row.uri).map(|path| (row, CheckedCopy { file: check.files.get(&path).cloned(), path }))
+            path_in(storage, &row.uri)
+                .map(|path| (row, CheckedCopy { file: check.files.get(&path).cloned(), path, totals: None }))
         })
         .unzip();
 
@@ -255,7 +219,7 @@ async fn record_copies(
     }
     // A changed copy is always recorded. Of the unchanged ones, only a few get a new time, since each costs a write.
     let mut refreshes_left = 0..MAX_DATES;
-    for (row, CheckedCopy { path, file }) in rows.iter().zip(checked_copies) {
+    for (row, CheckedCopy { path, file, .. }) in rows.iter().zip(checked_copies) {
         let is_present = file.is_some();
         let was_missing = row.state == Reason::Missing.as_str();
         let has_changed = is_present == was_missing;
@@ -298,40 +262,6 @@ async fn is_idle(state: &RoutesState, storage: &Storage, check: &mut HealthCheck
     let is_idle = query::<IgnoredAny>(state, &sql).await?.is_empty();
     check.idle_until = is_idle.then(|| started_at + started_at.elapsed() * IDLE_PAUSE_FACTOR);
     Ok(is_idle)
-}
-
-/// The path of the copy at `uri`, relative to its Storage's root. `None` if a URI is invalid or the copy is outside
-/// that root.
-pub(super) fn path_in(storage: &Storage, uri: &str) -> Option<String> {
-    let base = Uri::parse(&storage.spec.uri).ok()?;
-    Some(Uri::parse(uri).ok()?.path().strip_prefix(base.path())?.trim_matches('/').to_owned())
-}
-
-/// Asks a cluster's agent to find one file in each copy, as evidence that the copy still exists. A returned copy has no
-/// `file` if none was found.
-///
-/// The outer error is the hub's own. The inner error means that the agent did not answer, or reported a problem.
-pub(super) async fn look_for(
-    state: &RoutesState,
-    cluster: &str,
-    storage: &Storage,
-    copies: &[CheckedCopy],
-) -> Result<Result<Vec<CheckedCopy>, AgentRequestError>, ApiError> {
-    let base = Uri::parse(&storage.spec.uri).map_err(|error| ApiError::Internal { message: error.to_string() })?;
-    let endpoints = lend(&state.objects, cluster, &[route::storage_endpoint(storage, base)]).await?;
-    let question = CheckStorage {
-        endpoint: json!(endpoints[0]).to_string().into(),
-        secrets: secrets(&state.objects, &endpoints).await?,
-        copies: json!(copies).to_string().into(),
-        ..CheckStorage::default()
-    };
-    let answer = tokio::time::timeout(TIMEOUT, ask(state, cluster, Question::CheckStorage(question))).await;
-    match answer.unwrap_or(Err(AgentRequestError::NoAgent)) {
-        Ok(data) => {
-            serde_json::from_slice(&data).map(Ok).map_err(|error| ApiError::Internal { message: error.to_string() })
-        }
-        Err(error) => Ok(Err(error)),
-    }
 }
 
 /// Returns the next `limit` copies of the Storage to check, and advances the cursor in `check`. After the last copy,

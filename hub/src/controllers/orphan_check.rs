@@ -13,9 +13,10 @@ use fluvial_raft::{Consistency, ListRequest};
 use futures::future::BoxFuture;
 use tokio::time::Instant;
 
-use super::health_check::{MAX_FILES, look_for, pace, path_in, relevant_clusters};
+use super::health_check::{MAX_FILES, pace};
 use super::storage_loop::StorageController;
 use crate::routes::RoutesState;
+use crate::routes::health::{look_for, path_in, relevant_clusters};
 use crate::status::ApiError;
 
 /// What the leader remembers between the checks of one Storage's orphans.
@@ -77,7 +78,7 @@ impl OrphanCheck {
         self.cursor = if page.more { page.items.last().map(|kv| kv.key.clone()) } else { None };
         let with_copy = |record: KeyValue| {
             let path = path_in(storage, &Orphan::from_bytes(&record.value)?.uri)?;
-            Some((record, CheckedCopy { file: self.files.get(&path).cloned(), path }))
+            Some((record, CheckedCopy { file: self.files.get(&path).cloned(), path, totals: None }))
         };
         let (records, copies): (Vec<_>, Vec<_>) = page.items.into_iter().filter_map(with_copy).unzip();
         let answer = look_for(state, cluster, storage, &copies).await?;
@@ -85,7 +86,7 @@ impl OrphanCheck {
         if self.files.len() > MAX_FILES {
             self.files.clear();
         }
-        for (record, CheckedCopy { path, file }) in records.into_iter().zip(checked_copies) {
+        for (record, CheckedCopy { path, file, .. }) in records.into_iter().zip(checked_copies) {
             if let Some(file) = file {
                 self.files.insert(path, file);
             } else {

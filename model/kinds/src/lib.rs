@@ -33,5 +33,5 @@ pub use self::answers::{about, cutover_plan, keys, locations, search};
 use self::decoding::value_deserializer;
 pub use self::decoding::{field, names, schema};
 pub use self::sources::{cloud_variables, dialect, filter_flags, lending, loans, source_warnings};
-pub use self::status::{last_caches, orphan, readiness, redundancy};
+pub use self::status::{loss, orphan, readiness, redundancy};
 pub use self::tenancy::{binding, default_roles, shared_inputs};

@@ -191,7 +191,9 @@ pub fn former_cluster_of(dataset: &Dataset) -> Option<&str> {
 /// dataset has copies or tagged versions.
 pub fn outlives_registration(dataset: &Dataset) -> bool {
     let Some(status) = &dataset.status else { return false };
-    !status.homes.is_empty() || status.versions.iter().any(|version| !version.tags.is_empty())
+    !status.homes.is_empty()
+        || status.versions.iter().any(|version| !version.tags.is_empty())
+        || !crate::loss::of(dataset, status, crate::loss::Change::DeleteDataset).lost.is_empty()
 }
 
 /// Whether an object's annotation `SHARED_WITH` lists `name`, which is a namespace or a cluster, or has `*`.

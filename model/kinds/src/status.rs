@@ -1,6 +1,6 @@
 //! ⑧ What is derived from objects, for people and tools.
 
-pub mod last_caches;
+pub mod loss;
 pub mod orphan;
 pub mod readiness;
 pub mod redundancy;

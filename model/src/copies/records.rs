@@ -14,6 +14,7 @@ use crate::copies::{copy_state, cutover, kept};
 use crate::kinds::dataset::history::Version;
 use crate::kinds::dataset::{Removal, UntrackedCopy, scanned};
 use crate::kinds::{Cluster, ClusterState, CopyState, Dataset, DatasetCopy, DatasetStatus, Storage};
+use crate::loss::{self, Change, LastCopies};
 use crate::reason::Reason;
 
 /// How recently another copy must have been verified for a removal to rely on it.
@@ -71,7 +72,7 @@ pub struct Filter<'a> {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct RemovalOptions {
     pub check_only: bool,
-    pub allow_loss: Option<bool>,
+    pub allow_loss: bool,
 }
 
 impl Filter<'_> {
@@ -97,6 +98,8 @@ pub enum Refusal {
         "rule {1} keeps its copy in {0}: drain that Storage, or change the rule or delete it (`fluvial delete copyrule {1}`)"
     )]
     Protected(String, String),
+    #[error("{}", .0.refusal())]
+    Loses(LastCopies),
     #[error("{0}; or keep the copies")]
     NotOwner(String),
     #[error("the copy {0} is its source, which is never removed: cut over to another Storage, or keep the copies")]
@@ -109,7 +112,7 @@ pub enum Refusal {
 
 /// Requests the removal of the copies that `filter` selects, and returns them. The default filter selects all copies
 /// except one that is the source, and is used before a dataset is deleted. With any other filter, the dataset's files
-/// and kept versions must remain available elsewhere.
+/// and kept versions must remain available elsewhere. Whatever else would be lost needs `allow_loss`.
 ///
 /// The request must then pass [`check_removal`] and the agents' checks. With `check_only`, nothing is removed after
 /// these checks, and the next request for the same copies relies on their result.
@@ -142,6 +145,12 @@ pub fn remove(
     check_removable(dataset, &status, &leaving_copies)?;
     if !removes_all {
         check_versions(dataset, &status, &leaving_copies)?;
+    } else if !allow_loss {
+        // What is known to be lost is refused at once, so that a dry run shows it. A scan may show more.
+        let lost = loss::of(dataset, &status, Change::RemoveCopies(&leaving_copies)).lost;
+        if !lost.is_empty() {
+            return Err(Refusal::Loses(lost));
+        }
     }
 
     // Find out how much of the earlier request's checks still counts: its approval, or verifications since it.
@@ -179,7 +188,11 @@ pub fn remove(
         // The sources need no scan if a copy that stays has just been verified, because that copy can replace them.
         let is_verified =
             |copy: &DatasetCopy| is_recent_and_after_request(copy.verified_time) || verified_ids.contains(&copy.id());
-        let needs_scan = !removes_all && !substitutes(&status, &leaving_copies).any(is_verified);
+        let needs_scan = if removes_all {
+            !allow_loss && !loss::of(dataset, &status, Change::RemoveCopies(&leaving_copies)).at_sources.is_empty()
+        } else {
+            !substitutes(&status, &leaving_copies).any(is_verified)
+        };
         let scan = if needs_scan { status.scan.request() } else { 0 };
         let removal = Removal {
             copies: leaving_ids,
@@ -219,6 +232,7 @@ pub(crate) fn check_removal(
     if !has_scan_answered && is_scanning && !has_scan_timed_out {
         return None;
     }
+    let is_listed = has_scan_answered && !has_scan_timed_out;
 
     // Find the first problem, or return the request if there is none. `replacements` is set only if verifying a copy
     // that stays would solve the problem, and then lists the copies that qualify.
@@ -234,20 +248,23 @@ pub(crate) fn check_removal(
     } else if let Some(copy) = leaving_copies.iter().find(is_disconnected) {
         (format!("cluster {} is not connected", copy.cluster), None)
     } else if removal.scan > 0
-        && let Some(problem) =
-            source_problem(dataset, status, &leaving_copies, has_scan_answered && !has_scan_timed_out)
+        && !removal.is_all
+        && let Some(problem) = source_problem(dataset, status, &leaving_copies, is_listed)
     {
         (problem, Some(substitutes(status, &leaving_copies).collect()))
     } else if let Some(AtStake { version, keepers, .. }) = unverified(dataset, status, &leaving_copies, &removal) {
         (format!("no copy that stays is known to still have {}", kept::label(version)), Some(keepers))
     } else {
-        match check_loss(status, &leaving_copies, &removal) {
-            Ok(loss) => {
-                status.removal.iter_mut().for_each(|stored| stored.loss.clone_from(&loss));
-                return Some(PendingRemoval { leaving: leaving_copies, requested_time: removal.requested_time });
-            }
-            Err(refusal) => (refusal, None),
+        let mut loss = loss::of(dataset, status, Change::RemoveCopies(&leaving_copies));
+        if removal.scan > 0 && !is_listed {
+            loss.lost.append(loss.at_sources);
         }
+        if loss.lost.is_empty() || removal.allow_loss {
+            let lost = (!loss.lost.is_empty()).then(|| loss.lost.to_string());
+            status.removal.iter_mut().for_each(|stored| stored.loss.clone_from(&lost));
+            return Some(PendingRemoval { leaving: leaving_copies, requested_time: removal.requested_time });
+        }
+        (loss.lost.refusal(), None)
     };
 
     // Record the refusal, with advice on which copy to verify.
@@ -265,44 +282,6 @@ pub(crate) fn check_removal(
     });
     status.removal = Some(removal);
     None
-}
-
-/// Checks whether removing `leaving_copies` would lose their own versions or restore points. Returns the names of
-/// the lost versions if the request allows the loss.
-///
-/// Returns `None` if nothing is lost, or if the request gives up all copies.
-///
-/// # Errors
-/// If the request does not allow their loss.
-fn check_loss(
-    status: &DatasetStatus,
-    leaving_copies: &[DatasetCopy],
-    removal: &Removal,
-) -> Result<Option<String>, String> {
-    let is_version_of = |version: &Version, copy: &DatasetCopy| {
-        copy.has_files_of(version) && (version.restore_point.is_some() || version.has_root(&copy.root))
-    };
-    let stays_available = |version: &Version| {
-        let mut staying_copies = status.homes.iter().filter(|copy| !leaving_copies.contains(copy));
-        staying_copies.any(|copy| copy.supplies(version) || (copy.outage.is_none() && version.has_root(&copy.root)))
-            || status.version_at_sources() == Some(version)
-    };
-    let is_lost = |version: &&Version| {
-        leaving_copies.iter().any(|copy| is_version_of(version, copy)) && !stays_available(version)
-    };
-    let lost_versions: Vec<&Version> = status.versions.iter().rev().filter(is_lost).collect();
-    if removal.is_all || lost_versions.is_empty() {
-        return Ok(None);
-    }
-    let names = kept::describe(status, &Vec::from_iter(lost_versions.iter().map(|version| version.root.clone())));
-    // If the request does not say, a loss is allowed unless it includes a restore point.
-    if removal.allow_loss.unwrap_or_else(|| lost_versions.iter().all(|version| version.restore_point.is_none())) {
-        return Ok(Some(names));
-    }
-    Err(format!(
-        "it is the last copy of {names}, and the source has changed since; compare them with `fluvial dataset diff`, and sync \
-         what you need to another Storage, or give it up with --allow-loss"
-    ))
 }
 
 /// Records why the pending removal request is refused.

@@ -3,6 +3,7 @@
 pub mod erasure;
 mod keeping;
 pub mod lineage;
+pub mod listing;
 pub mod openlineage;
 mod record;
 pub mod reported;

@@ -234,6 +234,10 @@ fn begin(inputs: &Inputs<'_>, mut status: DataBackupStatus) -> Plan {
         };
     }
 
+    if reads_sources && let Some(message) = stale_refusal(inputs, dataset, &status) {
+        return fail(status, Reason::SourceUnreadable, message);
+    }
+
     // Choose where to read and which agent runs the backup, and wait until it can start.
     let (bytes_total, files_total, sources) = match version_to_save {
         Some(version_to_save) => {
@@ -293,6 +297,25 @@ fn begin(inputs: &Inputs<'_>, mut status: DataBackupStatus) -> Plan {
         },
     };
     Plan { status, assignment: Some((route.executor, work)), dataset: None }
+}
+
+/// Why a backup of the sources may not read a copy instead: the sources could not be listed, so the copy may be stale.
+/// A backup that has begun goes on with the version that its scan has confirmed.
+fn stale_refusal(inputs: &Inputs<'_>, dataset: &Dataset, status: &DataBackupStatus) -> Option<String> {
+    let dataset_status = dataset.status.as_ref()?;
+    let is_confirmed = inputs.assigned.is_some() && status.operation.scan.is_some();
+    if inputs.operation.spec.allow_stale
+        || is_confirmed
+        || dataset.sources().is_empty()
+        || !kept::has_current_copy(dataset_status)
+    {
+        return None;
+    }
+    let why = rescan::problem(dataset_status, inputs.clusters)?;
+    let time = rescan::version_time(dataset_status);
+    Some(format!(
+        "the sources could not be listed: {why}; to back up a copy of what they had at {time}, use --allow-stale"
+    ))
 }
 
 /// Whether an agent is about to create the repository. This is false once the creation has failed, so that the backup

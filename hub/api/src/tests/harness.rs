@@ -95,7 +95,7 @@ impl Hub {
             catalog,
             watches: Watches::default(),
             namespaces: Default::default(),
-            deleted_runtimes: Default::default(),
+            deleted_with_dataset: Default::default(),
             check_runtimes: fluvial_hub_planner::check_runtimes,
             memory: Default::default(),
         };

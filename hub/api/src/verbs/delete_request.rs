@@ -1,26 +1,28 @@
 //! ① DELETE requests for one object or a collection: their options and responses.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use axum::response::Response;
 use fluvial_base::footprint::Footprint;
 use fluvial_base::memory::Account;
 use fluvial_hub_core::admission;
+use fluvial_hub_core::belongings::Belongings;
 use fluvial_hub_core::copies::describe_copies;
 use fluvial_hub_core::delete::{DeleteOutcome, Deletion, Preconditions, delete_object};
 use fluvial_hub_core::path::Target;
 use fluvial_hub_core::status::{ApiError, Subject, deleted, json_response};
 use fluvial_hub_core::stored;
 use fluvial_hub_core::{garbage, namespaces};
-use fluvial_kinds::kinds::{Cluster, Dataset, Namespace, Secret};
-use fluvial_kinds::resource::{Kind, KindInfo, Writers};
+use fluvial_kinds::kinds::{Dataset, Namespace, Secret};
+use fluvial_kinds::meta::ObjectMeta;
+use fluvial_kinds::resource::{Kind, Writers};
 use http::{HeaderMap, StatusCode};
 use serde::Deserialize;
 use serde_json::json;
 
 use super::read::{self, answer};
 use super::write::warn;
-use crate::guards::{fleet_keys, last_caches};
+use crate::guards::{fleet_keys, loss};
 use crate::request::body::{self, BodyFormat};
 use crate::request::negotiate::content_type;
 use crate::request::options::Options;
@@ -30,9 +32,8 @@ use crate::warnings::copies;
 
 /// How many objects a namespace deletion removes before responding; the leader removes the rest.
 const MAX_INLINE_DELETES: usize = 200;
-/// The maximum number of warnings about lost last copies in the response to a collection's deletion. Clients limit the
-/// size of headers.
-const MAX_LOSS_WARNINGS: usize = 10;
+/// The most objects that a warning names as deleted with their datasets. Clients limit the size of headers.
+const MAX_NAMED: usize = 10;
 
 /// The fields of `DeleteOptions` that matter here.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
@@ -93,22 +94,60 @@ fn may_delete(kind: &Kind) -> Result<(), ApiError> {
     })
 }
 
-/// Runs the checks before a deletion, and returns warnings about versions whose last copy is in a cache.
+/// Runs the checks before the objects with these namespaces and names are deleted, and returns warnings about last
+/// copies.
 ///
-/// With `requireUnused`, it refuses to delete a Secret that is in use. With `allowLoss=false`, it refuses to lose a
-/// version.
+/// With `requireUnused`, it refuses to delete a Secret that is in use. Without consent, it refuses to lose anything.
 async fn check_guards(
     state: &ApiState,
-    info: &KindInfo,
-    namespace: &str,
-    name: &str,
-    leaving_too: &BTreeSet<String>,
+    kind: &Kind,
+    names: &[[String; 2]],
     options: &Options,
+    deletion: &Deletion,
 ) -> Result<Vec<String>, ApiError> {
-    if admission::is::<Secret>(info) && options.flag("requireUnused")? {
-        Box::pin(fleet_keys::require_unused(&state.objects, namespace, name)).await?;
+    let mut leaving: Vec<ObjectMeta> = Vec::new();
+    for [namespace, name] in names {
+        if admission::is::<Secret>(&kind.info) && options.flag("requireUnused")? {
+            Box::pin(fleet_keys::require_unused(&state.objects, namespace, name)).await?;
+        }
+        if fluvial_hub_core::loss::concerns(&kind.info) {
+            leaving.extend(fluvial_hub_core::loss::metadata(&state.objects, kind, namespace, name).await?);
+        }
     }
-    last_caches::check_deletion(state, info, namespace, name, leaving_too, options).await
+    if leaving.is_empty() {
+        return Ok(Vec::new());
+    }
+    let request = loss::Request { allow_loss: options.flag("allowLoss")?, dry_run: deletion.dry_run };
+    loss::check_deletion(state, &kind.info, &leaving, request).await
+}
+
+/// If the deleted objects are datasets, deletes what belongs to them, and returns a warning that names it.
+async fn delete_belongings(
+    state: &ApiState,
+    kind: &Kind,
+    names: &[[String; 2]],
+    deletion: &Deletion,
+) -> Result<Vec<String>, ApiError> {
+    if !admission::is::<Dataset>(&kind.info) || deletion.orphan {
+        return Ok(Vec::new());
+    }
+    let mut by_namespace = BTreeMap::<&str, BTreeSet<String>>::new();
+    for [namespace, name] in names {
+        by_namespace.entry(namespace).or_default().insert(name.clone());
+    }
+    let mut labels = Vec::new();
+    for (namespace, datasets) in &by_namespace {
+        let (objects, dry_run, now) = (&state.objects, deletion.dry_run, state.clock.now());
+        for deleted in (Belongings { objects, namespace, datasets, dry_run, now }).delete().await? {
+            labels.push(deleted.label);
+            state.deleted_with_dataset.remember((!dry_run).then_some(deleted.key));
+        }
+    }
+    if labels.len() > MAX_NAMED {
+        let rest = labels.split_off(MAX_NAMED).len();
+        labels.push(format!("and {rest} more"));
+    }
+    Ok(Vec::from_iter((!labels.is_empty()).then(|| format!("with the dataset go: {}", labels.join(", ")))))
 }
 
 /// Handles `DELETE` of one object. The response warns about what the deletion loses or leaves behind.
@@ -128,7 +167,8 @@ pub async fn delete(
     let mut remaining_copies = copies::within(state, &target.kind.info, name).await;
     let info = &target.kind.info;
     let namespace = target.namespace_text();
-    let loss_warnings = Box::pin(check_guards(state, info, namespace, name, &BTreeSet::new(), options)).await?;
+    let names = [[namespace, name].map(str::to_owned)];
+    let mut warnings = Box::pin(check_guards(state, target.kind, &names, options, &deletion)).await?;
     let deletes_runtimes = admission::is::<Dataset>(info) && !deletion.dry_run && !deletion.orphan;
     let runtimes =
         if deletes_runtimes { admission::runtimes_of(&state.objects, namespace, name).await? } else { Vec::new() };
@@ -136,13 +176,14 @@ pub async fn delete(
     let namespace_warnings =
         if is_namespace { namespaces::deletion_warnings(&state.objects, name).await? } else { Vec::new() };
     let outcome = match delete_object(&state.objects, now, target.kind, namespace, name, &deletion).await {
-        // A runtime that was just deleted with its Dataset counts as deleted by this request.
-        Err(ApiError::NotFound(subject)) if state.deleted_runtimes.take(&info.key(namespace, name)) => {
+        // An object that was just deleted with its Dataset counts as deleted by this request.
+        Err(ApiError::NotFound(subject)) if state.deleted_with_dataset.take(&info.key(namespace, name)) => {
             return Ok(json_response(StatusCode::OK, &deleted(&subject, "")));
         }
         outcome => outcome?,
     };
-    state.deleted_runtimes.remember(runtimes);
+    state.deleted_with_dataset.remember(runtimes);
+    warnings.extend(Box::pin(delete_belongings(state, target.kind, &names, &deletion)).await?);
 
     // Respond with a status if the object is gone, or with the object if it is only marked for deletion.
     let (DeleteOutcome::Gone(object) | DeleteOutcome::Marked(object)) = &outcome;
@@ -161,7 +202,7 @@ pub async fn delete(
         }
     };
     warn(&mut response, &namespace_warnings);
-    warn(&mut response, &loss_warnings);
+    warn(&mut response, &warnings);
     warn(&mut response, &copies::warnings(remaining_copies));
     Ok(response)
 }
@@ -186,23 +227,12 @@ pub async fn delete_collection(
     let unbudgeted_state = ApiState { memory: Account::default(), ..state.clone() };
     let mut pages = read::pages(&unbudgeted_state, target, options).await?;
     let mut names = Vec::new();
-    // A dataset's status refers to clusters by name, and to Placements by uid.
-    let id_field = if admission::is::<Cluster>(info) { "name" } else { "uid" };
-    let mut leaving_ids = BTreeSet::new();
     while let Some(objects) = pages.next(state).await? {
         let namespace_and_name = |object| ["namespace", "name"].map(|field| stored::meta(object, field).to_owned());
         names.extend(objects.iter().map(namespace_and_name));
-        leaving_ids.extend(objects.iter().map(|object| stored::meta(object, id_field).to_owned()));
     }
     // Check all objects first, so that a refused request deletes none.
-    let mut loss_warnings = Vec::new();
-    for [namespace, name] in &names {
-        loss_warnings.extend(Box::pin(check_guards(state, info, namespace, name, &leaving_ids, options)).await?);
-    }
-    if loss_warnings.len() > MAX_LOSS_WARNINGS {
-        let omitted_count = loss_warnings.split_off(MAX_LOSS_WARNINGS).len();
-        loss_warnings.push(format!("{omitted_count} more warnings about last copies in caches are left out"));
-    }
+    let mut warnings = Box::pin(check_guards(state, target.kind, &names, options, &deletion)).await?;
 
     // Delete each object. The response lists it in full if the memory budget allows, and otherwise only by name and
     // uid.
@@ -227,12 +257,13 @@ pub async fn delete_collection(
             json!({ "kind": info.kind, "apiVersion": info.api_version(), "metadata": metadata })
         });
     }
+    warnings.extend(Box::pin(delete_belongings(state, target.kind, &names, &deletion)).await?);
     let metadata = json!({ "resourceVersion": state.objects.store.revision().to_string() });
     let list = json!({
         "kind": format!("{}List", info.kind), "apiVersion": info.api_version(), "metadata": metadata, "items": items,
     });
     let mut response = json_response(StatusCode::OK, &list);
-    warn(&mut response, &loss_warnings);
+    warn(&mut response, &warnings);
     warn(&mut response, &copies::warnings(remaining_copies));
     Ok(response)
 }

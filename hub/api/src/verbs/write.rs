@@ -524,7 +524,7 @@ async fn change(
         let admitted = admission::admit(&state.objects, target.kind, &mut object, Some(&current.object), origin).await;
         let admitted = admitted.map_err(|error| refused(subject.clone(), error))?;
         warnings.extend(check_rules_and_runtimes(state, target, &subject, &object, Some(&current.object)).await?);
-        warnings.extend(Box::pin(crate::guards::last_caches::check_edit(state, info, &current.object, &object)).await?);
+        warnings.extend(Box::pin(crate::guards::loss::check_edit(state, info, &current.object, &object)).await?);
         if !is_administrator {
             warnings.extend(state.namespaces.grant_warnings(info, &object, Some(&current.object)));
         }

@@ -8,7 +8,7 @@ use axum::Json;
 use axum::extract::{Path, Query, State};
 use axum::http::Extensions;
 use fluvial_model::copies::versions::requests::{self, Refusal, describe};
-use fluvial_model::copies::versions::start_history;
+use fluvial_model::copies::versions::{listing, start_history};
 use fluvial_model::kinds::dataset::history::{Version, VersionInfo};
 use fluvial_model::kinds::{DATA_GROUP, Dataset, DatasetMount};
 use fluvial_model::resource::Resource as _;
@@ -20,6 +20,7 @@ use serde_json::{Value, json};
 
 use crate::audit::{AuditAction, Origin};
 use crate::objects::Stored;
+use crate::routes::health;
 use crate::routes::lookup::{dataset, subject};
 use crate::routes::state::RoutesState;
 use crate::status::ApiError;
@@ -73,6 +74,7 @@ fn refused(name: &str, refusal: Refusal) -> ApiError {
     match refusal {
         Refusal::Unknown(why) => ApiError::NoSuchVersion { dataset: name.to_owned(), why },
         Refusal::InvalidTag { .. } => ApiError::BadRequest(refusal.to_string()),
+        Refusal::Loses(_) | Refusal::NotKept { .. } => ApiError::LastCopy { message: refusal.to_string() },
         _ => ApiError::NotNow { message: format!("dataset \"{name}\": {refusal}") },
     }
 }
@@ -108,26 +110,40 @@ pub(crate) async fn list(
     Ok(Json(answer))
 }
 
-/// `PUT tags`: sets a tag on a version. With `force` but without `allowLoss`, it refuses to move a tag if that would
-/// lose a version's last copy.
+/// `PUT tags`: sets a tag on a version, after agents have listed the copies that have the version. Without `allowLoss`,
+/// it refuses a tag whose bytes nothing keeps, and with `force` a move that would lose the last copy of another version.
 pub(crate) async fn tag(
     State(state): State<RoutesState>,
-    name: Name,
+    Path((namespace, name)): Name,
     Query(TagQuery { tag, version, force, allow_loss }): Query<TagQuery>,
     caller: Extensions,
 ) -> Result<Json<VersionInfo>, ApiError> {
-    let edit = |dataset: &mut Dataset| {
-        let status = dataset.status.get_or_insert_default();
-        let named_version =
-            version.as_deref().map(|reference| status.resolve_at(reference, state.issuer.clock.now())).transpose()?;
-        let number = named_version.map(|version| version.number);
-        if force && !allow_loss {
-            requests::check_loss(status, &tag, number)?;
-        }
-        let number_text = number.map(|number| number.to_string());
-        requests::tag(status, &tag, number_text.as_deref(), force)
+    let now = state.issuer.clock.now();
+    let mut listed_dataset = dataset(&state.objects, &namespace, &name).await?;
+    let status = listed_dataset.status.get_or_insert_default();
+    start_history(status, now);
+    let named_version = match &version {
+        Some(reference) => status.resolve_at(reference, now).map_err(Refusal::from),
+        None => status.current_version().ok_or(Refusal::NotScanned),
     };
-    update(&state, name, &caller, ("update", "datasets/tags"), &edit).await
+    let named_version = named_version.map_err(|refusal| refused(&name, refusal))?;
+    let number = named_version.number;
+    let holders = status.homes.iter().filter(|copy| copy.has_files_of(named_version)).collect();
+    let listings = Box::pin(health::list_copies(&state, holders)).await?;
+
+    let edit = |dataset: &mut Dataset| {
+        if force && !allow_loss {
+            requests::check_loss(dataset, &tag, Some(number))?;
+        }
+        requests::tag(dataset.status.get_or_insert_default(), &tag, Some(&number.to_string()), force)?;
+        if !allow_loss {
+            requests::check_kept(&listing::applied(dataset, &listings, now), number)?;
+        }
+        Ok(number)
+    };
+    let path = Path((namespace, name));
+    let tagged_dataset = store(&state, &path, &caller, ("update", "datasets/tags"), &edit).await?.0;
+    answer(&listing::applied(&tagged_dataset, &listings, now), number)
 }
 
 /// `DELETE tags`: removes a tag. Without `allowLoss`, it refuses if that would lose a version's last copy.
@@ -138,11 +154,10 @@ pub(crate) async fn untag(
     caller: Extensions,
 ) -> Result<Json<VersionInfo>, ApiError> {
     let edit = |dataset: &mut Dataset| {
-        let status = dataset.status.get_or_insert_default();
         if !query.allow_loss {
-            requests::check_loss(status, &query.tag, None)?;
+            requests::check_loss(dataset, &query.tag, None)?;
         }
-        requests::untag(status, &query.tag)
+        requests::untag(dataset.status.get_or_insert_default(), &query.tag)
     };
     update(&state, name, &caller, ("delete", "datasets/tags"), &edit).await
 }
@@ -176,30 +191,50 @@ pub(crate) async fn release(
     update(&state, name, &caller, ("delete", "datasets/rollback"), &edit).await
 }
 
-/// Applies `edit` to the dataset and stores it with an audit record of `verb` and `resource`, retrying after a
-/// conflict. `edit` returns the number of the version that the response describes.
+/// An edit of a dataset. It returns the number of the version that the response describes.
+type Edit<'a> = &'a (dyn Fn(&mut Dataset) -> Result<u64, Refusal> + Sync);
+
+/// Stores an edit of the dataset as [`store`] does, and describes the version that the edit returns.
 pub(crate) async fn update(
     state: &RoutesState,
-    Path((namespace, name)): Name,
+    name: Name,
+    caller: &Extensions,
+    action: (&str, &str),
+    edit: Edit<'_>,
+) -> Result<Json<VersionInfo>, ApiError> {
+    let (dataset, number) = store(state, &name, caller, action, edit).await?;
+    answer(&dataset, number)
+}
+
+fn answer(dataset: &Dataset, number: u64) -> Result<Json<VersionInfo>, ApiError> {
+    let version = dataset.status.as_ref().and_then(|status| status.version_numbered(number));
+    Ok(Json(describe(dataset, version.ok_or_else(|| refused(&dataset.metadata.name, Refusal::NotScanned))?)))
+}
+
+/// Applies `edit` to the dataset and stores it with an audit record of `verb` and `resource`, retrying after a
+/// conflict. Returns the stored dataset, and what the edit has returned.
+async fn store(
+    state: &RoutesState,
+    Path((namespace, name)): &Name,
     caller: &Extensions,
     (verb, resource): (&str, &str),
-    edit: &(dyn Fn(&mut Dataset) -> Result<u64, Refusal> + Sync),
-) -> Result<Json<VersionInfo>, ApiError> {
+    edit: Edit<'_>,
+) -> Result<(Box<Dataset>, u64), ApiError> {
     let api_group = DATA_GROUP.to_owned();
-    let action = AuditAction::of_fleet(verb, resource, &name);
+    let action = AuditAction::of_fleet(verb, resource, name);
     let action = AuditAction { api_group, namespace: namespace.clone(), ..action };
     let objects = state.objects.recorded(&Origin::of(caller), action, 200, &state.issuer.clock);
     for attempt in 0..ATTEMPTS {
-        let stored_dataset = objects.get::<Dataset>(&namespace, &name, Consistency::Linearizable).await?;
+        let stored_dataset = objects.get::<Dataset>(namespace, name, Consistency::Linearizable).await?;
         let Stored { object: mut dataset, revision } =
-            stored_dataset.ok_or_else(|| ApiError::NotFound(subject(&name)))?;
+            stored_dataset.ok_or_else(|| ApiError::NotFound(subject(name)))?;
         start_history(dataset.status.get_or_insert_default(), state.issuer.clock.now());
-        let number = edit(&mut dataset).map_err(|refusal| refused(&name, refusal))?;
+        let number = edit(&mut dataset).map_err(|refusal| refused(name, refusal))?;
         let version = dataset.status.as_ref().and_then(|status| status.version_numbered(number));
-        let version = version.ok_or_else(|| refused(&name, Refusal::NotScanned))?;
+        version.ok_or_else(|| refused(name, Refusal::NotScanned))?;
         let txn = Txn::replace(dataset.key(), revision, objects.encode(&dataset)?);
         if !matches!(objects.store.txn(txn).await?, TxnOutcome::Conflict { .. }) {
-            return Ok(Json(describe(&dataset, version)));
+            return Ok((Box::new(dataset), number));
         }
         tokio::time::sleep(RETRY_STEP * attempt).await;
     }

@@ -37,11 +37,14 @@ pub(crate) async fn remove(
     let conflict = |message: String| ApiError::Conflict { subject: subject(&name), message };
     let stored_dataset = state.objects.get::<Dataset>(&namespace, &name, Consistency::Linearizable).await?;
     let Stored { object: mut dataset, revision } = stored_dataset.ok_or_else(|| ApiError::NotFound(subject(&name)))?;
-    let flag_value = |name| options.text(name).map(|value| value == "true");
-    let removal_options =
-        RemovalOptions { check_only: flag_value("check") == Some(true), allow_loss: flag_value("allowLoss") };
-    let chosen_copies = records::remove(&mut dataset, filter, removal_options, state.issuer.clock.now())
-        .map_err(|refusal| conflict(refusal.to_string()))?;
+    let removal_options = RemovalOptions { check_only: options.flag("check")?, allow_loss: options.flag("allowLoss")? };
+    let chosen_copies =
+        records::remove(&mut dataset, filter, removal_options, state.issuer.clock.now()).map_err(|refusal| {
+            match refusal {
+                Refusal::Loses(_) => ApiError::LastCopy { message: refusal.to_string() },
+                _ => conflict(refusal.to_string()),
+            }
+        })?;
     for copy in &chosen_copies {
         // Require a connected cluster. Otherwise the files would be deleted unexpectedly, whenever it reconnects.
         let cluster = state.objects.get::<Cluster>("", &copy.cluster, Consistency::Stale).await?;

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use fluvial_base::manifest::RelativePath;
+use fluvial_base::manifest::{Entry, RelativePath, Totals};
 use fluvial_base::storage_check::CheckedCopy;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use tokio::sync::mpsc;
@@ -53,6 +53,22 @@ async fn any_file(backend: &dyn Reader) -> Result<Option<RelativePath>, Transfer
     }
 }
 
+/// Counts the files and links that a listing shows, and their bytes. `None` if that takes longer than [`TIMEOUT`].
+async fn count_files(backend: &dyn Reader) -> Result<Option<Totals>, TransferError> {
+    let (sender, mut entries) = mpsc::channel::<Found>(1024);
+    let count = async move {
+        let mut totals = Totals::default();
+        while let Some(Found { entry, .. }) = entries.recv().await {
+            totals.files += u64::from(!entry.is_directory());
+            totals.bytes += if let Entry::File(file) = entry { file.size } else { 0 };
+        }
+        totals
+    };
+    let listing = async { tokio::join!(backend.list(Detail::Tags, sender), count) };
+    let Ok((listed, totals)) = tokio::time::timeout(TIMEOUT, listing).await else { return Ok(None) };
+    listed.map(|()| Some(totals))
+}
+
 /// Looks for any file in a copy, and returns the copy with `file` set to it, or to `None` if it is empty. The file from
 /// the last check is tried first, which saves a listing.
 async fn check_copy(storage: &Location, root: &dyn Reader, copy: CheckedCopy) -> Result<CheckedCopy, TransferError> {
@@ -67,7 +83,8 @@ async fn check_copy(storage: &Location, root: &dyn Reader, copy: CheckedCopy) ->
     let uri = format!("{}/{}", storage.uri.trim_end_matches('/'), copy.path);
     let backend = Location { uri: uri.trim_end_matches('/').to_owned(), ..storage.clone() }.open_in_place()?;
     let file = in_time(root.name(), any_file(&*backend)).await?;
-    Ok(CheckedCopy { file: file.map(|path| path.to_string()), ..copy })
+    let totals = if file.is_some() && copy.totals.is_some() { count_files(&*backend).await? } else { None };
+    Ok(CheckedCopy { file: file.map(|path| path.to_string()), totals, ..copy })
 }
 
 /// Checks that a Storage answers, and looks for any file in each of its `copies`. Returns the copies with `file` set to
@@ -107,8 +124,13 @@ mod tests {
         std::fs::create_dir_all(directory.path().join("here/below")).unwrap();
         std::fs::create_dir_all(directory.path().join("emptied/below")).unwrap();
         std::fs::write(directory.path().join("here/below/new"), "1").unwrap();
-        let copies =
-            || ["here", "emptied", "gone"].map(|path| CheckedCopy { path: path.into(), file: Some("old".into()) });
+        let copies = || {
+            ["here", "emptied", "gone"].map(|path| CheckedCopy {
+                path: path.into(),
+                file: Some("old".into()),
+                totals: None,
+            })
+        };
         let files: Vec<_> =
             check_copies(&storage, copies().into()).await.unwrap().into_iter().map(|copy| copy.file).collect();
         assert_eq!(files, [Some("below/new".to_owned()), None, None]);

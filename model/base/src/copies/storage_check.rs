@@ -2,6 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::manifest::Totals;
+
 /// The result of the check on one agent.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
@@ -19,6 +21,10 @@ pub struct CheckedCopy {
     pub path: String,
     /// One of the copy's files. In a request, this is the file to try first.
     pub file: Option<String>,
+    /// In a request, any value asks for the copy's files to be counted. The answer has their totals, with links counted
+    /// as files, unless the listing took too long.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub totals: Option<Totals>,
 }
 
 /// The result for one kind of request, or one capability of the store.

@@ -111,6 +111,9 @@ pub(crate) fn keeping_in(dataset: &Dataset, copy: &DatasetCopy, version: &Versio
         format!(
             "the copy in {storage} lacks files of it, such as {path:?}: only another copy or a backup can bring them back"
         )
+    } else if let Some(outage) = &copy.outage {
+        let advice = if outage.is_missing() { "sync the dataset there again" } else { "try again when it is back" };
+        format!("the copy in {storage} cannot be read ({}): {advice}", outage.message)
     } else if copy.state == CopyState::Damaged && copy.claim.conflict.is_some() {
         format!("the copy in {storage} has changed without this hub: see what it has with `fluvial verify --take-over`")
     } else if copy.state == CopyState::Damaged {

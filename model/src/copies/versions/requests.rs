@@ -11,6 +11,7 @@ use crate::display::fluid_bytes;
 use crate::kinds::dataset::history::{Rollback, Version, VersionInfo};
 use crate::kinds::dataset::reference::{UnknownVersion, tag_problem};
 use crate::kinds::{Dataset, DatasetMount, DatasetStatus};
+use crate::loss::{self, Change, LastCopies};
 use crate::manifest::Root;
 use crate::names::printable;
 
@@ -30,11 +31,10 @@ pub enum Refusal {
     TooManyTags,
     #[error("{0}")]
     Busy(String),
-    #[error(
-        "only a cache has version {number}, and only the tag \"{tag}\" keeps it there: sync it to a Storage, give it another \
-         tag, or give it up with --allow-loss"
-    )]
-    LastCopy { tag: String, number: u64 },
+    #[error("{}", .0.refusal())]
+    Loses(LastCopies),
+    #[error("nothing would keep the bytes of version {number}; {why}; or set the tag as a mere name with --allow-loss")]
+    NotKept { number: u64, why: String },
     #[error("it has no version yet: wait until its sources are listed")]
     NotScanned,
     #[error("it cannot go back to version {number}: {why}")]
@@ -138,19 +138,29 @@ fn tagged(status: &DatasetStatus, tag: &str) -> Option<u64> {
     Some(status.versions.iter().find(|version| version.tags.iter().any(|own| own == tag))?.number)
 }
 
-/// Checks that a tag can be removed or moved without losing its version. If the tag is moved, `stays_at` is the number
-/// of the version that gets it.
+/// Checks that a tag can be removed, or moved to the version numbered `to`, without losing the version that has it.
 ///
 /// # Errors
-/// If only a cache has the version, and only this tag keeps it there.
-pub fn check_loss(status: &DatasetStatus, tag: &str, stays_at: Option<u64>) -> Result<(), Refusal> {
-    let is_lost = |version: &&Version| {
-        let is_placed = status.placed_versions.values().any(|number| *number == version.number);
-        let is_needed = is_placed || version.number == status.version || Some(version.number) == stays_at;
-        version.only_cached && version.tags == [tag] && !is_needed
-    };
-    let lost = status.versions.iter().find(is_lost);
-    lost.map_or(Ok(()), |version| Err(Refusal::LastCopy { tag: tag.to_owned(), number: version.number }))
+/// If only this tag keeps the last copy of its version.
+pub fn check_loss(dataset: &Dataset, tag: &str, to: Option<u64>) -> Result<(), Refusal> {
+    let Some(status) = &dataset.status else { return Ok(()) };
+    let lost = loss::of(dataset, status, Change::Untag { tag, to }).lost;
+    if lost.is_empty() { Ok(()) } else { Err(Refusal::Loses(lost)) }
+}
+
+/// Checks that something keeps the bytes of a tagged version, or is about to: a copy, or a cache that has it pinned.
+///
+/// # Errors
+/// If the tag would be a mere name.
+pub fn check_kept(dataset: &Dataset, number: u64) -> Result<(), Refusal> {
+    let version =
+        dataset.status.as_ref().and_then(|status| status.version_numbered(number)).ok_or(Refusal::NotScanned)?;
+    match keeping(dataset, version) {
+        Keeping::NotKept(why) if !version.in_use || version.cached_in.is_empty() => {
+            Err(Refusal::NotKept { number, why })
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Removes a tag, and returns the number of the version that had it.

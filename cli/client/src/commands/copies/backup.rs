@@ -28,6 +28,9 @@ pub struct Backup {
     /// Check the repository's structure afterwards.
     #[arg(long)]
     check: bool,
+    /// If the source cannot be listed, back up a copy of its last known version instead of failing.
+    #[arg(long)]
+    allow_stale: bool,
     /// Only show which cluster would run the backup, and where it would write.
     #[arg(long)]
     dry_run: bool,
@@ -89,7 +92,7 @@ pub struct Restore {
 /// Runs `fluvial backup`. A dry run always waits, since its result is the plan.
 pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Backup) -> Result<()> {
     let client = client::connect(kubeconfig).await?;
-    let Backup { dataset, repository, check, dry_run, schedule, start } = arguments;
+    let Backup { dataset, repository, check, allow_stale, dry_run, schedule, start } = arguments;
     let operation::ScheduleFields { policy, schedule, trigger } = schedule.fields();
     let (dataset, version) = split_reference(&dataset);
     crate::commands::common::times::explain_time(&client, start.namespace.of(&client), (dataset, version)).await;
@@ -98,6 +101,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Backup) -> Resul
         version: version.unwrap_or_default().to_owned(),
         repository,
         check,
+        allow_stale,
         common: CommonSpec { priority: start.priority, dry_run, policy, schedule, trigger, ..CommonSpec::default() },
         ..DataBackupSpec::default()
     };

@@ -81,7 +81,7 @@ pub enum Command {
         /// The Storage that has the copy.
         #[arg(long, value_name = "STORAGE")]
         from: String,
-        /// Remove it even if it is the last copy of an earlier version or a restore point.
+        /// Remove it even if it is the last copy of an earlier version or of archived files.
         #[arg(long)]
         allow_loss: bool,
         #[command(flatten)]

@@ -21,7 +21,7 @@ object!(
     DataBackupStatus
 );
 
-/// What to back up, and to which repository. It has Fluid's fields, plus `repository`, `check`, `dryRun`, `pause`,
+/// What to back up, and to which repository. It has Fluid's fields, plus `repository`, `check`, `allowStale`, `dryRun`, `pause`,
 /// `cancel`, `priority`, `policy`, `schedule` and `trigger`.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
@@ -38,6 +38,9 @@ pub struct DataBackupSpec {
     /// Check the repository's structure after the backup.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub check: bool,
+    /// If the sources cannot be listed, back up a copy of their last known version instead of failing.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub allow_stale: bool,
     #[serde(flatten)]
     pub common: CommonSpec,
     // Fluid's fields, stored unchanged. Fluid's backup path cannot be used as a repository.
@@ -137,7 +140,7 @@ impl Resource for DataBackup {
         if let Some(old) = old {
             operation::check_update! {
                 DataBackupSpec, old, self, errors;
-                fixed: dataset, repository, check, version, run_after;
+                fixed: dataset, repository, check, allow_stale, version, run_after;
                 editable: backup_path, run_as;
             }
         }

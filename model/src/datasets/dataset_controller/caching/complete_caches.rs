@@ -53,14 +53,19 @@ pub(crate) fn find_last_copies(inputs: &Inputs<'_>, routes: &Routes<'_>, next: &
     }
 }
 
-/// Requests a scan before a tagged version loses its last cache, if only the sources would have the version afterwards.
+/// Requests a scan before a version loses its last cache unasked, if only the sources would have it afterwards.
 /// The sources may have changed since they were listed, and the cache would then be the last copy.
 pub(crate) fn confirm_sources(inputs: &Inputs<'_>, routes: &Routes<'_>, next: &mut Plan) {
     let status = &mut next.status;
     let placed_versions = Placed { current: status.version, pinned: &status.placed_versions };
+    let has_expired = inputs.placements.iter().any(|(placement, _)| placement.is_expired());
     for version in &mut status.versions {
-        // A scan is needed for a tagged, cached version that no Placement keeps whole and no copy has.
-        let is_at_stake = version.in_use && !version.tags.is_empty() && !version.cached_in.is_empty();
+        // A scan is needed for a cached version that no Placement keeps whole and no copy has, if it is tagged, or if
+        // its Placement is still there. The API has the sources scanned when a user deletes a Placement.
+        let is_named = status.placed_versions.values().any(|number| *number == version.number);
+        let is_wanted = (version.in_use && (is_named || !version.tags.is_empty()))
+            || (has_expired && version.number == status.version);
+        let is_at_stake = is_wanted && !version.cached_in.is_empty();
         let has_copy = || {
             let holders = version.root.parse().map(|root| reads::sources(&routes.dataset, inputs.storages, root));
             holders.is_ok_and(|holders| holders.iter().any(|holder| holder.root.is_some()))

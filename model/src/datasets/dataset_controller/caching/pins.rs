@@ -13,7 +13,7 @@ use crate::datasets::unlisted;
 use crate::engines::Access;
 use crate::kinds::dataset::history::Version;
 use crate::kinds::{Cluster, DataProcess, DatasetMount, Placement};
-use crate::last_caches;
+use crate::loss;
 use crate::meta::ConditionStatus;
 use crate::protocol::desired::{Fallback, PinnedVersion};
 use crate::protocol::features;
@@ -97,7 +97,9 @@ pub(crate) fn resolve<'a>(inputs: &Inputs<'a>, routes: &Routes<'a>, next: &mut P
     }
     // If a version may exist only in caches, one of them is made to keep it.
     let may_be_only_cached = |version: &&Version| {
-        last_caches::outlives_placement(&next.status, version) || complete_caches::awaits_scan(&next.status, version)
+        let is_placed = placed_numbers.values().any(|number| *number == version.number);
+        loss::must_stay_cached(inputs.dataset, &next.status, version, is_placed)
+            || complete_caches::awaits_scan(&next.status, version)
     };
     let placed_versions = complete_caches::Placed { current: next.status.version, pinned: &placed_numbers };
     for version in next.status.versions.iter().filter(may_be_only_cached) {

@@ -323,8 +323,8 @@ class AsyncDataset(AsyncResource, AsyncSteps):
     ) -> Version:
         """Tags a version, so that its files are kept. By default, the sources are scanned and tagged as they are now.
 
-        It warns if no storage can keep the files. With `force`, an existing tag of that name is moved. If it
-        alone keeps the last copy of its version in a cache, that needs `allow_loss` too.
+        With `force`, an existing tag of that name is moved. It raises `Conflict` if nothing keeps the files, or if
+        the move would lose the last copy of another version, unless `allow_loss`.
         """
         if version is None:
             await self._scan_now()
@@ -338,7 +338,7 @@ class AsyncDataset(AsyncResource, AsyncSteps):
     async def untag(self, name: str, *, allow_loss: bool = False) -> Self:
         """Removes a tag. Files that were kept only for the tagged version may then be deleted.
 
-        A tag that alone keeps the last copy of its version in a cache is removed only with `allow_loss`.
+        A tag that alone keeps the last copy of its version is removed only with `allow_loss`.
         """
         await self._call("DELETE", "tags", tag=name, allowLoss=allow_loss or None)
         return await self._changed()

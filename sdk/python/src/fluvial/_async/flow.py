@@ -348,10 +348,15 @@ class AsyncSteps(ABC):
         )
         return flow._then("process", kinds.PROCESS, spec, options)
 
-    def backup(self, repository: str | Named, *, check: bool = False, **options: Unpack[StepOptions]) -> AsyncFlow:
-        """Writes a snapshot to a repository, and with `check` verifies the repository's structure afterwards."""
+    def backup(
+        self, repository: str | Named, *, check: bool = False, allow_stale: bool = False, **options: Unpack[StepOptions]
+    ) -> AsyncFlow:
+        """Writes a snapshot to a repository, and with `check` verifies the repository's structure afterwards.
+
+        If the source cannot be listed it fails, or with `allow_stale` reads a copy of the last known version.
+        """
         flow = self._flow()
-        spec = {"dataset": flow._dataset, "repository": name_of(repository), "check": check}
+        spec = {"dataset": flow._dataset, "repository": name_of(repository), "check": check, "allowStale": allow_stale}
         return flow._then("backup", kinds.BACKUP, spec | flow._pin, options)
 
     def restore(

@@ -195,6 +195,9 @@ pub(super) async fn rename(client: &Client, Rename { name, new_name, namespace }
     let namespace = in_path("namespace", namespace.of(client))?;
     let old_dataset: Dataset = objects::require(client, namespace, &name).await?;
     check_unused(client, &old_dataset).await.with_context(|| format!("dataset \"{name}\" cannot be renamed"))?;
+    // The caches of the old name are emptied, so none of them may be a last copy.
+    let trial = delete::copies::CopyOptions::default().try_out(client, &path(namespace, &name)?).await;
+    trial.with_context(|| format!("dataset \"{name}\" cannot be renamed, which deletes it under its old name"))?;
     let mut new_dataset = Dataset::new(namespace, in_path("dataset", &new_name)?, old_dataset.spec.clone());
     new_dataset.metadata.labels.clone_from(&old_dataset.metadata.labels);
     new_dataset.metadata.annotations.clone_from(&old_dataset.metadata.annotations);
@@ -332,5 +335,6 @@ async fn move_to_new_dataset(client: &Client, old: &Dataset, new: &Dataset) -> R
         Err(error) => eprintln!("warning: rules that name \"{name}\" no longer protect it: {error:#}"),
         Ok(()) => {}
     }
-    delete::remove(client, &path(namespace, name)?).await.map(drop)
+    // The hub would take the old dataset's caches for last copies, now that the new dataset has its copies.
+    delete::remove(client, &client::with_query(&path(namespace, name)?, [("allowLoss", "true")])).await.map(drop)
 }

@@ -44,8 +44,8 @@ pub enum Command {
         /// Move the tag if another version has it.
         #[arg(long)]
         force: bool,
-        /// Move the tag even if it alone keeps its version in a cache, as the last copy.
-        #[arg(long, requires = "force")]
+        /// Set the tag even if nothing keeps its bytes, or if moving it loses the last copy of another version.
+        #[arg(long)]
         allow_loss: bool,
         /// How long to wait for a running sync to tell whether it has kept the bytes.
         #[arg(long, default_value = "1m", value_parser = duration)]
@@ -56,7 +56,7 @@ pub enum Command {
         #[command(flatten)]
         target: Target,
         tag: Option<String>,
-        /// Remove the tag even if it alone keeps its version in a cache, as the last copy.
+        /// Remove the tag even if it alone keeps the last copy of its version.
         #[arg(long)]
         allow_loss: bool,
     },
@@ -179,16 +179,15 @@ impl History<'_> {
         if self.output == Form::Table { output::print(text) } else { output::value(value, self.output) }
     }
 
-    /// Tags a version, waits until the copies have kept its bytes and recorded the tag, and prints the result. A
-    /// timeout only leads to a warning.
+    /// Tags a version, waits until the copies have kept its bytes and recorded the tag, and prints the result.
+    /// Fails if the bytes turn out not to be kept, unless `options` allow that.
     async fn tag(&self, tag: &str, version: Option<&str>, options: &[(&str, &str)], timeout: Duration) -> Result<()> {
         let mut query = vec![("tag", tag)];
         query.extend(version.map(|version| ("version", version)));
         query.extend(options);
         let mut info = self.change(Method::PUT, "tags", &query).await?;
         let deadline = Instant::now() + timeout;
-        // Wait until running syncs have shown whether they kept the bytes. A timeout is ignored, because `info` then
-        // has the warning that is printed below.
+        // Wait until running syncs have shown whether they kept the bytes. After a timeout, `info` has the warning.
         if info.pending {
             _ = wait::until(timeout, async |_| {
                 info = self.versions(Some(tag)).await?.pop().context(UNREADABLE_RESPONSE)?;
@@ -199,12 +198,15 @@ impl History<'_> {
                 })
             })
             .await?;
+            if let Some(why) = info.warning.as_deref().filter(|_| info.kept_in.is_empty()) {
+                ensure!(options.contains(&ALLOW_LOSS), "the tag {tag} is set, but {}", output::plain(why));
+            }
         }
 
         // Wait briefly until the copies have recorded the tag. `unclaimed_in` lists the Storages that have yet to.
         if !info.unclaimed_in.is_empty() {
             _ = wait::until(CLAIM_TIMEOUT.min(deadline.saturating_duration_since(Instant::now())), async |_| {
-                info = self.versions(Some(tag)).await?.pop().context(UNREADABLE_RESPONSE)?;
+                info.unclaimed_in = self.versions(Some(tag)).await?.pop().context(UNREADABLE_RESPONSE)?.unclaimed_in;
                 Ok(if info.unclaimed_in.is_empty() { Check::Done(()) } else { Check::QUIET })
             })
             .await?;

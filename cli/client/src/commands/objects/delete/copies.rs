@@ -38,7 +38,7 @@ pub(crate) struct CopyOptions {
     /// First remove the dataset copies that the deletion would leave in Storages. Sources are not touched.
     #[arg(long)]
     remove_copies: bool,
-    /// Go on even if a cache has the last copy of a version or, with --remove-copies, a Storage has that of a restore point.
+    /// Go on even if the last copy of a version is lost.
     #[arg(long)]
     allow_loss: bool,
 }
@@ -90,6 +90,14 @@ impl CopyOptions {
         client::with_query(path, [("allowLoss", if self.allow_loss { "true" } else { "false" })])
     }
 
+    /// Fails if the hub would refuse to delete the object at `path`. Prints no warnings.
+    pub(crate) async fn try_out(self, client: &Client, path: &str) -> Result<()> {
+        let path = &format!("{}&dryRun=All", self.guarded(path));
+        client::open(client, client::Call { method: Method::DELETE, path, content: None, accept: client::JSON })
+            .await?;
+        Ok(())
+    }
+
     /// Removes the dataset copies of `target` if the user asks for that by flag or at the prompt, and waits up to
     /// `timeout` until they are gone.
     ///
@@ -113,16 +121,18 @@ impl CopyOptions {
         }
         // Dry-run the deletion first, so that no copy is removed if the hub would refuse it. The hub's warnings that
         // copies stay are not printed, since the copies may yet be removed.
-        let path = &format!("{}&dryRun=All", self.guarded(target.path));
-        client::open(client, client::Call { method: Method::DELETE, path, content: None, accept: client::JSON })
-            .await?;
+        // What a Storage would lose is checked by the removal of its copies, which can verify those that stay.
+        let trial = Self { allow_loss: self.allow_loss || target.kind == "storage", ..self };
+        trial.try_out(client, target.path).await?;
         if !self.remove_copies && !confirm_removal(&copies).await? {
             return Ok(());
         }
         let failure_context = || format!("{} \"{}\" is not deleted", target.kind, target.name);
         let place_filter = matches!(target.kind, "storage" | "cluster").then_some((target.kind, target.name));
-        let allow_loss = self.allow_loss.then_some(true);
-        remove(client, &copies, &sql, (place_filter, allow_loss), timeout).await.with_context(failure_context).map(drop)
+        remove(client, &copies, &sql, (place_filter, self.allow_loss), timeout)
+            .await
+            .with_context(failure_context)
+            .map(drop)
     }
 }
 
@@ -148,7 +158,7 @@ pub(crate) async fn remove_from(
         "select namespace, dataset, uri, bytes from homes where namespace = '{namespace}' and dataset = '{dataset}' and \
          storage = '{storage}' order by uri"
     );
-    let options = (Some(("storage", storage)), Some(allow_loss));
+    let options = (Some(("storage", storage)), allow_loss);
     let removed_count = remove(client, &list(client, &sql).await?, &sql, options, timeout).await?;
     if removed_count == 0 {
         bail!("the copy in Storage \"{storage}\" is the source of dataset \"{dataset}\" since a cutover, so it stays");
@@ -158,13 +168,12 @@ pub(crate) async fn remove_from(
 
 /// Removes `copies`, prints each removed one, and returns their number. `sql` lists the copies that are still there.
 ///
-/// `filter` is the kind and name of the Storage or cluster that the removal is limited to. `allow_loss` is sent as the
-/// parameter `allowLoss`; `None` leaves it out.
+/// `filter` is the kind and name of the Storage or cluster that the removal is limited to.
 async fn remove(
     client: &Client,
     copies: &[Row],
     sql: &str,
-    (filter, allow_loss): (Option<(&str, &str)>, Option<bool>),
+    (filter, allow_loss): (Option<(&str, &str)>, bool),
     timeout: Duration,
 ) -> Result<usize> {
     let mut removal = Removal { client, filter, allow_loss, sql, timeout, removing: BTreeSet::new() };
@@ -218,7 +227,7 @@ struct Removal<'a> {
     client: &'a Client,
     /// The Storage or the cluster that the removal is limited to, as a query parameter.
     filter: Option<(&'a str, &'a str)>,
-    allow_loss: Option<bool>,
+    allow_loss: bool,
     sql: &'a str,
     timeout: Duration,
     /// The URIs of the copies that the hub has agreed to remove. A copy that has become its dataset's source is not
@@ -252,7 +261,7 @@ impl Removal<'_> {
             Stage::Remove => None,
         };
         let path = format!("{}/copies", objects::path(&Dataset::INFO, namespace, Some(name)));
-        let loss = self.allow_loss.map(|is_allowed| ("allowLoss", if is_allowed { "true" } else { "false" }));
+        let loss = self.allow_loss.then_some(("allowLoss", "true"));
         let path = client::with_query(&path, self.filter.into_iter().chain(option).chain(loss));
         let call = client::Call { method: Method::DELETE, path: &path, content: None, accept: client::JSON };
         let answer: Accepted =
@@ -323,7 +332,7 @@ impl Removal<'_> {
                 // The checks are over: the hub has approved the removal, or has none pending.
                 removal if stage == Stage::Check && removal.is_none_or(|removal| removal.approved_time.is_some()) => {
                     if let Some(loss) = removal.and_then(|removal| removal.loss.as_deref()) {
-                        eprintln!("warning: {uri} is the last copy of {} of dataset {name}", output::plain(loss));
+                        eprintln!("warning: {} is given up", output::plain(loss));
                     }
                     Ok(Check::Done(Waited::Ended))
                 }

@@ -406,10 +406,10 @@ pub struct Removal {
     /// The copies that stay and were verified for this request.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub verified: Vec<String>,
-    /// Whether earlier versions may be lost with the copies. By default they may, unless a CopyRule has protected them.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub allow_loss: Option<bool>,
-    /// The versions that are lost with the copies, once the request has been checked.
+    /// Whether the last copy of a version may be removed.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub allow_loss: bool,
+    /// What is lost with the copies, once the request has been checked.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub loss: Option<String>,
     /// Only check the request. Nothing is removed until the request is repeated.

@@ -1,4 +1,4 @@
-//! ① The runtimes that were just deleted with their Datasets.
+//! ① The runtimes, Placements, rules and followers that were just deleted with their Datasets.
 //!
 //! `kubectl delete -f` deletes a manifest's Dataset and then its runtime, and would fail if the runtime were already
 //! gone.
@@ -10,18 +10,18 @@ use std::time::Duration;
 use fluvial_base::poison::Locked as _;
 use tokio::time::Instant;
 
-/// For this long after a runtime was deleted with its Dataset, the first request to delete the runtime still succeeds.
+/// For this long after an object was deleted with its Dataset, the first request to delete the object still succeeds.
 const LIFETIME: Duration = Duration::from_secs(300);
-/// The maximum number of remembered runtimes. Beyond it, the oldest is forgotten.
+/// The maximum number of remembered objects. Beyond it, the oldest is forgotten.
 const MAX_REMEMBERED: usize = 4096;
 
-/// The store keys of the recently deleted runtimes, oldest first. They are kept in memory, so only the hub that deleted
-/// a runtime knows it.
+/// The store keys of the recently deleted objects, oldest first. They are kept in memory, so only the hub that deleted
+/// an object knows it.
 #[derive(Debug, Clone, Default)]
-pub struct DeletedRuntimes(Arc<Mutex<VecDeque<(String, Instant)>>>);
+pub struct DeletedWithDataset(Arc<Mutex<VecDeque<(String, Instant)>>>);
 
-impl DeletedRuntimes {
-    /// Records that the runtimes at these store keys were just deleted with their Datasets.
+impl DeletedWithDataset {
+    /// Records that the objects at these store keys were just deleted with their Datasets.
     pub(super) fn remember(&self, keys: impl IntoIterator<Item = String>) {
         let mut deleted = self.0.locked();
         deleted.extend(keys.into_iter().map(|key| (key, Instant::now())));
@@ -29,7 +29,7 @@ impl DeletedRuntimes {
         deleted.drain(..excess);
     }
 
-    /// Whether the runtime at `key` was recently deleted with its Dataset. The runtime is forgotten afterwards.
+    /// Whether the object at `key` was recently deleted with its Dataset. The object is forgotten afterwards.
     pub(super) fn take(&self, key: &str) -> bool {
         let mut deleted = self.0.locked();
         let position = deleted.iter().rposition(|(deleted_key, _)| deleted_key == key);

@@ -1,0 +1,132 @@
+//! ① Refuses a deletion or an edit that would lose the last copy of something, unless the request has `allowLoss=true`
+//! or the object has the annotation [`ALLOW_LOSS`].
+
+use std::time::Duration;
+
+use fluvial_base::store::{Txn, TxnOutcome};
+use fluvial_hub_core::admission::is;
+use fluvial_hub_core::loss::{Affected, of_deletion};
+use fluvial_hub_core::objects::{Objects, Stored};
+use fluvial_hub_core::status::ApiError;
+use fluvial_kinds::kinds::{Dataset, Placement};
+use fluvial_kinds::loss::{self, ALLOW_LOSS, LastCopies};
+use fluvial_kinds::meta::ObjectMeta;
+use fluvial_kinds::resource::{KindInfo, Resource as _, Scope};
+use fluvial_raft::Consistency;
+use serde_json::Value;
+
+use crate::state::ApiState;
+
+/// How long a deletion waits for the scan of sources that it relies on. A source that is gone fails sooner, so after
+/// this time the last finished scan counts.
+const SCAN_PATIENCE: Duration = Duration::from_secs(3);
+const SCAN_POLL: Duration = Duration::from_millis(25);
+/// The most datasets whose sources one deletion has scanned. For the others, the last scan counts.
+const MAX_SCANS: usize = 32;
+
+/// How a deletion was requested.
+#[derive(Clone, Copy)]
+pub(crate) struct Request {
+    pub allow_loss: bool,
+    pub dry_run: bool,
+}
+
+/// Checks what deleting these objects of one kind would lose, and returns warnings about last copies. Call this before
+/// deleting anything.
+///
+/// # Errors
+/// If something would be lost without consent.
+pub(crate) async fn check_deletion(
+    state: &ApiState,
+    info: &KindInfo,
+    leaving: &[ObjectMeta],
+    request: Request,
+) -> Result<Vec<String>, ApiError> {
+    let is_allowed = request.allow_loss || leaving.iter().all(loss::is_allowed_by);
+    let mut affected = of_deletion(&state.objects, info, leaving).await?;
+    if !is_allowed && !request.dry_run && scan_sources(&state.objects, &affected).await? {
+        affected = of_deletion(&state.objects, info, leaving).await?;
+    }
+    let (lost, kept) = sum(info, affected);
+    if !lost.is_empty() && !is_allowed {
+        return Err(ApiError::LastCopy { message: format!("{} or the annotation {ALLOW_LOSS}=true", lost.refusal()) });
+    }
+    Ok((!lost.is_empty()).then(|| format!("{lost} is given up")).into_iter().chain(kept).collect())
+}
+
+/// Checks that editing a Placement from `old` to `new` loses no version. Returns a warning if its cache must keep a
+/// version's last copy. Other kinds always pass.
+///
+/// # Errors
+/// If the edit would drop a version's last copy, and the Placement lacks the annotation.
+pub(crate) async fn check_edit(
+    state: &ApiState,
+    info: &KindInfo,
+    old: &Value,
+    new: &Value,
+) -> Result<Option<String>, ApiError> {
+    if !is::<Placement>(info) {
+        return Ok(None);
+    }
+    let (Ok(old), Ok(new)) = (Placement::from_value(old), Placement::from_value(new)) else { return Ok(None) };
+    if !loss::may_release(&old.spec, &new.spec) {
+        return Ok(None);
+    }
+    let (lost, kept) = sum(info, of_deletion(&state.objects, info, &[old.metadata]).await?);
+    if lost.is_empty() || loss::is_allowed_by(&new.metadata) {
+        return Ok(kept);
+    }
+    let message = format!(
+        "this would lose {lost}; tag it or sync it to a Storage, or give it up with the annotation {ALLOW_LOSS}=true"
+    );
+    Err(ApiError::LastCopy { message })
+}
+
+/// What the datasets lose together, and a warning if caches go on keeping last copies.
+fn sum(info: &KindInfo, affected: Vec<Affected>) -> (LastCopies, Option<String>) {
+    let [mut lost, mut kept] = <[LastCopies; 2]>::default();
+    for Affected { dataset, loss } in affected {
+        lost.append(if info.scope == Scope::Namespaced {
+            loss.lost
+        } else {
+            loss.lost.in_namespace(&dataset.namespace)
+        });
+        kept.append(loss.kept);
+    }
+    let warning = format!(
+        "the cache keeps {kept}: it stays until it is synced to a Storage, loses its tags, or its dataset is deleted"
+    );
+    (lost, (!kept.is_empty()).then_some(warning))
+}
+
+/// Has the sources scanned that alone would have a version after the deletion, since they may be gone or changed.
+/// Returns whether there are any.
+async fn scan_sources(objects: &Objects, affected: &[Affected]) -> Result<bool, ApiError> {
+    let relying: Vec<_> = affected.iter().filter(|one| !one.loss.at_sources.is_empty()).take(MAX_SCANS).collect();
+    let scans: Vec<_> = relying.iter().map(|one| scan(objects, &one.dataset)).collect();
+    if let Ok(scanned) = tokio::time::timeout(SCAN_PATIENCE, futures::future::try_join_all(scans)).await {
+        scanned?;
+    }
+    Ok(!relying.is_empty())
+}
+
+/// Requests a scan of a dataset's sources, and waits until it has ended. Returns at once if they are known to be away.
+async fn scan(objects: &Objects, ObjectMeta { namespace, name, .. }: &ObjectMeta) -> Result<(), ApiError> {
+    let mut request = None;
+    while let Some(Stored { object: mut dataset, revision }) =
+        objects.get::<Dataset>(namespace, name, Consistency::Stale).await?
+        && let Some(status) = dataset.status.as_mut().filter(|status| status.source_outage.is_none())
+    {
+        match request {
+            Some(number) if status.scan.has_answered(number) => break,
+            Some(_) => {}
+            None => {
+                let number = status.scan.request();
+                let txn = Txn::replace(dataset.key(), revision, objects.encode(&dataset)?);
+                request = matches!(objects.txn(txn).await?, TxnOutcome::Committed { .. }).then_some(number);
+            }
+        }
+        tokio::time::sleep(SCAN_POLL).await;
+    }
+    Ok(())
+}
