@@ -30,7 +30,7 @@ const FIRST_DELAY: Duration = Duration::from_secs(2);
 pub(crate) fn write(data_dir: &Path, url: &str, file: &Path) -> Result<()> {
     write_private(file, &admin_kubeconfig(data_dir, url)?)?;
     if let Err(error) = add_to_list(data_dir, file) {
-        eprintln!("warning: the hub will not renew {}: {error:#}", file.display());
+        fluvial_client::eprintln_or_drop!("warning: the hub will not renew {}: {error:#}", file.display());
     }
     Ok(())
 }

@@ -355,7 +355,7 @@ impl Federation {
             }
             Ok(Ok(UplinkState::Revoked { message })) => {
                 agent.shutdown().await;
-                eprintln!(
+                fluvial_client::eprintln_or_drop!(
                     "warning: member \"{name}\" was not started: {message}; to add it back, delete {} and start \
                      again",
                     data_dir.display()

@@ -138,7 +138,7 @@ fn main() -> ExitCode {
     start_logging(&arguments.command, is_service);
     // Several libraries include a crypto provider, so choose one before any of them uses TLS.
     if rustls::crypto::ring::default_provider().install_default().is_err() {
-        eprintln!("error: a TLS provider was installed before ours");
+        fluvial_client::eprintln_or_drop!("error: a TLS provider was installed before ours");
         return ExitCode::FAILURE;
     }
     raise_open_files();
@@ -154,7 +154,7 @@ fn main() -> ExitCode {
             let name = matches.subcommand_name().unwrap_or_default();
             let service = if is_service { format!("fluvial-{name}") } else { "fluvial".to_owned() };
             if let Err(why) = traces::start(&service) {
-                eprintln!("warning: no traces are sent: {why}");
+                fluvial_client::eprintln_or_drop!("warning: no traces are sent: {why}");
             }
             let outcome = match command {
                 Command::Up(arguments) => up::run(kubeconfig, arguments).await,
@@ -257,7 +257,7 @@ fn raise_open_files() {
     let raised =
         getrlimit(Resource::RLIMIT_NOFILE).and_then(|(_, hard)| setrlimit(Resource::RLIMIT_NOFILE, hard, hard));
     if let Err(error) = raised {
-        eprintln!("warning: cannot raise the open files limit, so it stays unchanged: {error}");
+        fluvial_client::eprintln_or_drop!("warning: cannot raise the open files limit, so it stays unchanged: {error}");
     }
 }
 

@@ -13,7 +13,7 @@ use crate::commands::fleet::{cluster, doctor, kubeconfig, status, token, ui};
 use crate::commands::objects::{apply, delete, describe, edit, get, query, watch};
 use crate::commands::work::{flow, load, mount, op, placement, process};
 use crate::commands::{completion, migrate};
-use crate::nouns;
+use crate::{nouns, output};
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
@@ -175,6 +175,18 @@ impl Command {
         matches!(self, Self::Ui(_) | Self::Watch(_) | Self::Edit(_))
     }
 
+    /// Whether the command has no work or verdict besides its output, which may be long or endless.
+    const fn only_prints(&self) -> bool {
+        matches!(
+            self,
+            Self::Ls(_)
+                | Self::Get(_)
+                | Self::Watch(_)
+                | Self::Dataset(dataset::Command::Ls(_) | dataset::Command::Cat(_) | dataset::Command::Report { .. })
+                | Self::Op(op::Command::Logs { .. } | op::Command::Report { .. })
+        )
+    }
+
     /// Runs the command. `command_line` builds the binary's whole command line, for shell completion.
     ///
     /// The future is boxed so that it is compiled in this crate and not in the caller's.
@@ -183,6 +195,9 @@ impl Command {
         kubeconfig: Option<PathBuf>,
         command_line: fn() -> clap::Command,
     ) -> LocalBoxFuture<'static, Result<()>> {
+        if self.only_prints() {
+            output::end_with_reader();
+        }
         Box::pin(async move {
             match self {
                 Self::Status(arguments) => status::run(kubeconfig, arguments).await,

@@ -13,6 +13,14 @@ macro_rules! eprintln {
     };
 }
 
+/// Like `eprintln!`, but does not panic if standard error is a closed pipe.
+#[macro_export]
+macro_rules! eprintln_or_drop {
+    ($($argument:tt)+) => {{
+        let _ = std::io::Write::write_fmt(&mut std::io::stderr(), format_args!("{}\n", format_args!($($argument)+)));
+    }};
+}
+
 pub mod args;
 pub mod client;
 mod command;

@@ -1,6 +1,6 @@
 //! Command output: sentences, tables, JSON and YAML.
 //!
-//! Invariants: a closed pipe (`| head`) ends the command without an error; control characters in untrusted text are
+//! Invariants: a closed pipe (`| head`) changes no exit status; control characters in untrusted text are
 //! escaped; the values of a Secret are never printed.
 
 mod lines;
@@ -17,7 +17,7 @@ use fluvial_kinds::meta::LAST_APPLIED;
 use fluvial_kinds::resource::{KindInfo, Resource};
 use serde_json::{Value, json};
 
-pub(crate) use self::lines::{Line, Tone, clauses, remarks_printed, say, write};
+pub(crate) use self::lines::{Line, Tone, clauses, end_with_reader, remarks_printed, say, write};
 pub use self::lines::{aside, error, styled};
 pub use self::table::table;
 pub(crate) use self::table::{full_table, narrow_table, sentence};

@@ -200,8 +200,9 @@ async fn dispatch(kubeconfig: Option<PathBuf>, command: Command, build_sbom: ima
             let token = SecretString::from(token);
             let config = JoinConfig { hub, token, data_dir, cluster, node: None };
             let registration = Registration { timeout: Some(timeout), ..Registration::default() };
-            let membership = register(config, registration, |reason| eprintln!("waiting: {reason}")).await?;
-            eprintln!(
+            let membership =
+                register(config, registration, |reason| fluvial_client::eprintln_or_drop!("waiting: {reason}")).await?;
+            fluvial_client::eprintln_or_drop!(
                 "cluster \"{}\" has joined; start it: fluvial member run --data-dir {data_dir_text}",
                 membership.cluster
             );

@@ -292,7 +292,7 @@ async fn dispatch(kubeconfig: Option<PathBuf>, command: Command) -> Result<()> {
             let token = SecretString::from(token);
             let node = Some(node_name.clone());
             let membership = fluvial_member_agent::join(JoinConfig { hub, token, data_dir, cluster, node }).await?;
-            eprintln!(
+            fluvial_client::eprintln_or_drop!(
                 "node \"{node_name}\" of cluster \"{}\" has joined; start it: \
                  fluvial node run --data-dir {data_dir_text}",
                 membership.cluster

@@ -94,7 +94,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
             let report = run::init(options)?;
             let url = format!("https://{}", report.record.advertise);
             admin_kubeconfig::write(&data_dir, &url, &kubeconfig)?;
-            eprintln!(
+            fluvial_client::eprintln_or_drop!(
                 "hub {} was created for {url}; start it: fluvial hub run --data-dir {}",
                 report.record.node_id,
                 data_dir.display()
@@ -111,7 +111,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
                 etcd: store.etcd()?,
             };
             let record = run::join(options).await?;
-            eprintln!(
+            fluvial_client::eprintln_or_drop!(
                 "hub {} is ready to join; start it: fluvial hub run --data-dir {}",
                 record.node_id,
                 data_dir.display()
@@ -123,7 +123,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
             let url = server.unwrap_or_else(|| format!("https://{}", record.advertise));
             ensure!(url.starts_with("https://"), "--server {url}: expected https://HOST:PORT");
             admin_kubeconfig::write(&data_dir, &url, &file)?;
-            eprintln!("wrote {}: user \"admin\" at {url}, for a year", file.display());
+            fluvial_client::eprintln_or_drop!("wrote {}: user \"admin\" at {url}, for a year", file.display());
             Ok(())
         }
         Command::Run(options) => serve::run(options).await,

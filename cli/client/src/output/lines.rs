@@ -2,7 +2,7 @@
 
 use std::io::{ErrorKind, IsTerminal, Write as _, stderr, stdout};
 use std::os::fd::AsFd;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use anyhow::{Context as _, Result};
 use clap::builder::StyledStr;
@@ -22,6 +22,9 @@ const LONGEST_LINE: usize = 160;
 
 /// How many notes and warnings this command has printed to standard error.
 static REMARKS: AtomicUsize = AtomicUsize::new(0);
+
+/// Whether the process ends when the reader of its output has gone.
+static ENDS_WITH_READER: AtomicBool = AtomicBool::new(false);
 
 /// The kind of message in a line, which decides its colour.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -112,14 +115,26 @@ impl Screen {
     }
 }
 
-/// Writes raw bytes to stdout. If the pipe is closed, as by `| head`, ends the process with success.
+/// Lets a closed pipe end the process with success. That is right only for a command whose one purpose is to print, and
+/// whose output may be long or endless.
+pub(crate) fn end_with_reader() {
+    ENDS_WITH_READER.store(true, Ordering::Relaxed);
+}
+
+/// Writes raw bytes to stdout. If the pipe is closed, as by `| head`, they are dropped, so that the command finishes its
+/// work and keeps its exit status. See [`end_with_reader`] for the exception.
 ///
 /// # Errors
 /// If writing fails for a reason other than a closed pipe.
 pub(crate) fn write(bytes: &[u8]) -> Result<()> {
     let mut out = stdout().lock();
     match out.write_all(bytes).and_then(|()| out.flush()) {
-        Err(error) if error.kind() == ErrorKind::BrokenPipe => std::process::exit(0),
+        Err(error) if error.kind() == ErrorKind::BrokenPipe => {
+            if ENDS_WITH_READER.load(Ordering::Relaxed) {
+                std::process::exit(0);
+            }
+            Ok(())
+        }
         written => written.context("writing to stdout"),
     }
 }

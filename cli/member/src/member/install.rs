@@ -49,7 +49,7 @@ pub(super) async fn join(kubeconfig: Option<PathBuf>, options: Options, timeout:
     let manifest = options.render()?;
     warn_of_pod_security(&client, &options.namespace).await?;
     apply(&client, &manifest).await?;
-    eprintln!("everything is applied; waiting until the agent has joined");
+    fluvial_client::eprintln_or_drop!("everything is applied; waiting until the agent has joined");
     let name = wait::until(timeout, async |_| {
         Ok(match joined_cluster_name(&secrets).await? {
             Some(name) => Check::Done(name),
@@ -69,7 +69,7 @@ async fn warn_of_pod_security(client: &Client, name: &str) -> Result<()> {
     if found
         .is_some_and(|namespace| namespace.labels().get(POD_SECURITY_LABEL).is_none_or(|level| level != "privileged"))
     {
-        eprintln!(
+        fluvial_client::eprintln_or_drop!(
             "warning: the existing namespace {name} gets the label {POD_SECURITY_LABEL}=privileged, which the node \
              agents need: Pod Security will restrict none of its pods, so keep other applications in other namespaces"
         );
@@ -161,7 +161,7 @@ async fn apply(client: &Client, manifest: &str) -> Result<()> {
             if existing
                 .is_some_and(|existing| existing.labels().get(PART_OF.0).is_none_or(|part_of| part_of != PART_OF.1))
             {
-                eprintln!("{object_label} already exists and is left unchanged");
+                fluvial_client::eprintln_or_drop!("{object_label} already exists and is left unchanged");
                 continue;
             }
         }

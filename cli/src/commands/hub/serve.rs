@@ -127,7 +127,9 @@ pub(super) async fn run(options: Options) -> Result<()> {
         etcd_password: password(),
         ..HubConfig::new(&data_dir)
     };
-    let on_started = |hub: &RunningHub| eprintln!("hub {} listens on {}", hub.record().node_id, hub.address());
+    let on_started = |hub: &RunningHub| {
+        fluvial_client::eprintln_or_drop!("hub {} listens on {}", hub.record().node_id, hub.address())
+    };
     tokio::select! {
         ended = Box::pin(run::restart::run(config, shutdown_signal()?, on_started)) => Ok(ended?),
         never = Box::pin(admin_kubeconfig::keep_renewed(&data_dir, None)) => match never {},

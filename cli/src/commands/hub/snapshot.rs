@@ -81,7 +81,7 @@ pub(super) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
             let report = restore(file, &password, data_dir.clone(), listen, advertise, settle).await?;
             let url = format!("https://{}", report.record.advertise);
             admin_kubeconfig::write(&data_dir, &url, &kubeconfig)?;
-            eprintln!(
+            fluvial_client::eprintln_or_drop!(
                 "restored {} as hub {} at revision {} for {url}; start it: fluvial hub run --data-dir {}",
                 summary(&report.contents),
                 report.record.node_id,

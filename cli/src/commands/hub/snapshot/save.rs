@@ -77,20 +77,24 @@ pub(super) async fn run(kubeconfig: Option<PathBuf>, options: Options, password:
     let contents = snapshot::inspect(temporary_file.path())?;
     if is_stale {
         check_stale_snapshot(&contents, &file, keep.is_some())?;
-        eprintln!("warning: no majority of the hubs has confirmed this snapshot: it may lack the last writes");
+        fluvial_client::eprintln_or_drop!(
+            "warning: no majority of the hubs has confirmed this snapshot: it may lack the last writes"
+        );
     }
     // The new snapshot and its name must be on disk before any older snapshot is deleted.
     temporary_file.as_file().sync_all().with_context(writing_context)?;
     temporary_file.persist(&file).with_context(writing_context)?;
     std::fs::File::open(folder).and_then(|folder| folder.sync_all()).with_context(writing_context)?;
     if !is_stale && let Err(error) = report_saved(kubeconfig, &contents).await {
-        eprintln!("warning: the snapshot is saved, but `fluvial status` will not show it: {error:#}");
+        fluvial_client::eprintln_or_drop!(
+            "warning: the snapshot is saved, but `fluvial status` will not show it: {error:#}"
+        );
     }
     if let Some(keep) = keep {
         let unrelated_snapshots = prune(folder, &file, &contents, keep.into())
             .with_context(|| format!("deleting old snapshots in {}", folder.display()))?;
         if unrelated_snapshots > 0 {
-            eprintln!(
+            fluvial_client::eprintln_or_drop!(
                 "--keep leaves {} in {}: of another fleet, from before a restore, newer, or unreadable",
                 output::count(unrelated_snapshots, "snapshot", "snapshots"),
                 folder.display()
