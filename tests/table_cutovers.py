@@ -125,8 +125,9 @@ def unusual_tables_are_relocated_or_named(fleet: Fleet, work: Path) -> None:
         file.write(b"\x00\x1as3a://source/unusual/other/data\x00")
     register(fleet, "unusual")
 
+    refused(fleet, "cutover unusual --to new --relocate-tables", '"branched" may still need the old place')
     for command in ["--dry-run", "--name switch"]:
-        output = fleet.run(f"cutover unusual --to new --relocate-tables {command}")
+        output = fleet.run(f"cutover unusual --to new --relocate-tables --allow-left-out {command}")
         warned = [line for line in output.splitlines() if line.lower().startswith("warning:")]
         assert len(warned) == 2 and '"branched"' in warned[0] and '"other"' in warned[1], output
     file_system().delete_dir("source/unusual")

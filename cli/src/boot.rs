@@ -1,18 +1,22 @@
 //! Lets the user's systemd start the local fleet after a reboot.
 
+use std::io::IsTerminal as _;
 use std::path::{Path, PathBuf};
 use std::process::Output;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, bail};
-use fluvial_client::output;
+use anyhow::{Context as _, Result, bail, ensure};
+use fluvial_client::reboot::Reboot;
+use fluvial_client::{eprintln_or_drop, output};
 use tokio::process::Command;
 
-use crate::background::in_home;
+use crate::background::{DEFAULT_DATA_DIR, in_home};
+use crate::on_demand;
 
 const UNIT: &str = "fluvial.service";
 /// The link that `systemctl enable` makes, relative to the directory of the user's units.
 const ENABLED: &str = "default.target.wants/fluvial.service";
+const DISABLE: &str = "systemctl --user disable fluvial";
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The directory of the user's systemd units.
@@ -21,30 +25,54 @@ fn unit_directory() -> Result<PathBuf> {
     Ok(stated.map_or_else(|| in_home(".config"), Ok)?.join("systemd/user"))
 }
 
-/// Prints a note on whether the ongoing work of the local fleet resumes by itself after a reboot.
-pub(crate) fn note_reboot() {
-    output::aside(if unit_directory().is_ok_and(|units| units.join(ENABLED).exists()) {
-        "note: after a reboot, systemd starts the local fleet again, and this goes on"
+/// Makes sure, before a command sets up continuing work in the default fleet, that the work goes on after a reboot or
+/// that the user accepts its end. Returns the note for the command's result.
+///
+/// # Errors
+/// If systemd cannot start the fleet, and the user has not accepted that.
+pub(crate) async fn outlive_reboots(reboot: Reboot) -> Result<&'static str> {
+    const GOES_ON: &str = "note: after a reboot, systemd starts the local fleet again, and this goes on";
+    const STOPS: &str = "note: a reboot stops this until `fluvial up --detach`";
+    if reboot.until_reboot {
+        return Ok(if is_enabled() { GOES_ON } else { STOPS });
+    }
+    let data_dir = std::path::absolute(in_home(DEFAULT_DATA_DIR)?)?;
+    let Err(why) = start_at_boot(&data_dir).await else { return Ok(GOES_ON) };
+    let problem = format!("this cannot outlive a reboot, because {why:#}");
+    if std::io::stdin().is_terminal() && std::io::stderr().is_terminal() {
+        eprint!("{problem}.\nGo on, and run `fluvial up --detach` after each reboot yourself? [y/N] ");
+        let line = fluvial_runtime::spawn_blocking(|| std::io::stdin().lines().next()).await?;
+        let answer = line.transpose().context("reading the answer")?.unwrap_or_default();
+        ensure!(matches!(answer.trim(), "y" | "yes"), "cancelled: nothing was set up");
+    } else if on_demand::is_run_by_user(&data_dir) {
+        // Whatever has run `fluvial up`, such as a container's entry point, is also what starts the fleet again.
+        eprintln_or_drop!("warning: systemd will not start the local fleet after a reboot, because {why:#}");
     } else {
-        "note: a reboot stops this until `fluvial up --detach`; to avoid that, run `fluvial up --at-boot`"
-    })
+        bail!("{problem}; nothing was set up: to accept that a reboot stops it, add --until-reboot");
+    }
+    Ok(STOPS)
 }
 
-/// Installs and enables a unit that runs the default fleet, which is in `data_dir`.
-pub(crate) async fn enable(data_dir: &Path) -> Result<()> {
-    let program = std::env::current_exe().context("finding this program")?;
-    let file = unit_directory()?.join(UNIT);
-    let writing_context = || format!("writing {}", file.display());
-    std::fs::create_dir_all(unit_directory()?).with_context(writing_context)?;
-    std::fs::write(&file, unit_file_text(&program, data_dir)?).with_context(writing_context)?;
-    let enabled = run_program("systemctl", &["--user", "enable", UNIT]).await;
-    if let Err(error) = enabled {
-        bail!("{} was written, but could not be enabled: {error:#}", file.display());
+/// Has systemd start the fleet in `data_dir` when the machine boots. The error says why that is impossible.
+async fn start_at_boot(data_dir: &Path) -> Result<()> {
+    ensure!(is_systemd_running().await, "systemd does not run this machine");
+    let was_enabled = is_enabled();
+    ensure!(
+        lingers().await,
+        "your units start only when you log in (`sudo loginctl enable-linger $USER` changes that)"
+    );
+    install(data_dir).await?;
+    if !was_enabled {
+        output::aside(&format!("note: enabled the user unit {UNIT}; to undo that: `{DISABLE}`"));
     }
-    // Lingering lets the user's systemd start at boot, and not only at login.
-    let is_lingering = run_program("loginctl", &["--no-ask-password", "enable-linger"]).await.is_ok();
-    let is_systemd_running = Path::new("/run/systemd/system").exists();
-    let when = if !is_systemd_running {
+    Ok(())
+}
+
+/// Installs and enables a unit that runs the default fleet, which is in `data_dir`, and says when that will start.
+pub(crate) async fn enable(data_dir: &Path) -> Result<()> {
+    install(data_dir).await?;
+    let is_lingering = lingers().await;
+    let when = if !is_systemd_running().await {
         output::aside(
             "warning: systemd does not run this machine now; unless it does after the reboot, nothing starts",
         );
@@ -55,8 +83,39 @@ pub(crate) async fn enable(data_dir: &Path) -> Result<()> {
         output::aside("note: to start it before you log in, run `sudo loginctl enable-linger $USER`");
         "when you log in"
     };
-    output::aside(&format!("The local fleet now starts {when}. To undo that: systemctl --user disable fluvial"));
+    output::aside(&format!("The local fleet now starts {when}. To undo that: {DISABLE}"));
     Ok(())
+}
+
+/// Writes the unit, with the present path of this program, and enables it unless it is enabled.
+async fn install(data_dir: &Path) -> Result<()> {
+    let program = std::env::current_exe().context("finding this program")?;
+    let file = unit_directory()?.join(UNIT);
+    let writing_context = || format!("writing {}", file.display());
+    std::fs::create_dir_all(unit_directory()?).with_context(writing_context)?;
+    std::fs::write(&file, unit_file_text(&program, data_dir)?).with_context(writing_context)?;
+    if !is_enabled() {
+        let enabled = run_program("systemctl", &["--user", "enable", UNIT]).await;
+        enabled.with_context(|| format!("{} was written, but could not be enabled", file.display()))?;
+    }
+    Ok(())
+}
+
+fn is_enabled() -> bool {
+    unit_directory().is_ok_and(|units| units.join(ENABLED).exists())
+}
+
+/// Whether systemd manages this machine. In a chroot `systemctl` succeeds without an answer, so the answer decides.
+async fn is_systemd_running() -> bool {
+    run_program("systemctl", &["show", "--property=Version"]).await.is_ok_and(|answer| answer.starts_with("Version="))
+}
+
+/// Whether the user's systemd starts at boot, and not only at login. Turns that on if the user may.
+async fn lingers() -> bool {
+    let user = nix::unistd::getuid().to_string();
+    let shown = run_program("loginctl", &["show-user", &user, "--property=Linger"]).await;
+    shown.is_ok_and(|answer| answer.trim() == "Linger=yes")
+        || run_program("loginctl", &["--no-ask-password", "enable-linger"]).await.is_ok()
 }
 
 /// The systemd unit that runs the fleet in `data_dir`. It restarts the fleet only on failure, so not after `fluvial
@@ -78,12 +137,13 @@ fn quoted(word: &str) -> String {
     format!("\"{}\"", word.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n").replace('%', "%%"))
 }
 
-/// Runs a program with a timeout, and fails with its stderr if it does not succeed.
-async fn run_program(program: &str, arguments: &[&str]) -> Result<()> {
+/// Runs a program with a timeout, and returns its output. Fails with its stderr if it does not succeed.
+async fn run_program(program: &str, arguments: &[&str]) -> Result<String> {
     let ended = tokio::time::timeout(TIMEOUT, Command::new(program).args(arguments).kill_on_drop(true).output()).await;
-    let Output { status, stderr, .. } =
+    let Output { status, stdout, stderr } =
         ended.with_context(|| format!("{program} did not answer"))?.with_context(|| format!("running {program}"))?;
-    if status.success() { Ok(()) } else { bail!("{program}: {}", String::from_utf8_lossy(&stderr).trim()) }
+    ensure!(status.success(), "{program}: {}", String::from_utf8_lossy(&stderr).trim());
+    Ok(String::from_utf8_lossy(&stdout).into_owned())
 }
 
 #[cfg(test)]

@@ -49,7 +49,7 @@ pub(crate) async fn successor(fleet: Pid, data_dir: &Path) -> Option<Command> {
 }
 
 /// Reads the NUL-terminated strings in `/proc/PID/FILE`, such as `cmdline` or `environ`.
-fn read_proc_strings(process: Pid, file: &str) -> Option<Vec<OsString>> {
+pub(crate) fn read_proc_strings(process: Pid, file: &str) -> Option<Vec<OsString>> {
     let bytes = fs::read(format!("/proc/{process}/{file}")).ok()?;
     Some(bytes.strip_suffix(&[0])?.split(|byte| *byte == 0).map(|entry| OsStr::from_bytes(entry).to_owned()).collect())
 }

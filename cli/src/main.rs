@@ -1,4 +1,5 @@
-//! The `fluvial` binary: parses arguments and prints errors as one line. Exit code 1 is a failure, 2 a usage error.
+//! The `fluvial` binary: parses arguments and prints errors as one line. Exit code 1 is a failure, 2 a usage error,
+//! and 3 means that data was left out.
 //!
 //! This crate has the commands that link the hub, and `schedule`. The commands for agents are in `fluvial-cli-member`,
 //! and all others in `fluvial-client`, so a change to the hub recompiles neither crate.
@@ -23,6 +24,7 @@ use std::process::ExitCode;
 use clap::error::ErrorKind;
 use clap::{CommandFactory as _, FromArgMatches, Parser, Subcommand};
 use fluvial_cli_member::{children, member, multicluster, node};
+use fluvial_client::left_out::LeftOut;
 use fluvial_client::output::{self, verbosity};
 use fluvial_client::{help, nouns, signals};
 use fluvial_diagnostics::traces;
@@ -188,7 +190,7 @@ fn main() -> ExitCode {
                     output::aside(&format!("  tip: {tip}"));
                 }
             }
-            ExitCode::FAILURE
+            if error.is::<LeftOut>() { ExitCode::from(LeftOut::EXIT_STATUS) } else { ExitCode::FAILURE }
         }
     }
 }
@@ -230,8 +232,13 @@ fn start_logging(command: &Command, is_service: bool) {
 /// Runs a command that uses the hub's API. Starts the local fleet if the command needs it, and ends a non-interactive
 /// command if that fleet stops.
 async fn run_client(kubeconfig: Option<PathBuf>, command: fluvial_client::Command) -> anyhow::Result<()> {
-    let leaves_work = command.leaves_work();
     let given_kubeconfig = kubeconfig.clone();
+    let reboot_note = match command.lasting_work() {
+        Some(reboot) if on_demand::will_use_local_fleet(kubeconfig.clone(), command.starts_fleet()) => {
+            Some(boot::outlive_reboots(reboot).await?)
+        }
+        _ => None,
+    };
     if command.starts_fleet() && kubeconfig.is_none() {
         on_demand::with_local_fleet(command.is_dry_run(), |kubeconfig| command.run(kubeconfig, self::command)).await?;
     } else {
@@ -244,9 +251,8 @@ async fn run_client(kubeconfig: Option<PathBuf>, command: fluvial_client::Comman
             on_demand::while_fleet_runs(given_kubeconfig.clone(), command.run(kubeconfig, self::command)).await?;
         }
     }
-    // The command has left work that goes on in the local fleet, such as a schedule, so say what a reboot does to it.
-    if leaves_work && on_demand::local_fleet(given_kubeconfig).is_some() {
-        boot::note_reboot();
+    if let Some(note) = reboot_note {
+        output::aside(note);
     }
     Ok(())
 }

@@ -119,6 +119,20 @@ pub(crate) fn local_fleet(kubeconfig: Option<PathBuf>) -> Option<(PathBuf, PathB
     local.filter(|(kubeconfig, data_dir)| lies_in(kubeconfig, data_dir))
 }
 
+/// Whether a command with this kubeconfig will work on the default local fleet, which is running or which it starts.
+pub(crate) fn will_use_local_fleet(kubeconfig: Option<PathBuf>, starts_fleet: bool) -> bool {
+    if starts_fleet && kubeconfig.is_none() {
+        return resolved(None).is_none() || local_fleet(None).is_some();
+    }
+    local_fleet(kubeconfig.clone()).is_some() && !is_stopped(kubeconfig)
+}
+
+/// Whether the fleet in `data_dir` runs because the user has started it with `fluvial up`, and not for a command.
+pub(crate) fn is_run_by_user(data_dir: &Path) -> bool {
+    let words = running(data_dir).ok().flatten().and_then(|fleet| earlier_fleet::read_proc_strings(fleet, "cmdline"));
+    words.is_some_and(|words| !words.iter().any(|word| word.to_string_lossy().starts_with("--purpose")))
+}
+
 /// Whether a command with this kubeconfig is meant for the default local fleet, and that fleet exists but is stopped.
 pub(crate) fn is_stopped(kubeconfig: Option<PathBuf>) -> bool {
     let Ok(data_dir) = in_home(DEFAULT_DATA_DIR) else { return false };

@@ -29,6 +29,7 @@ class Result:
     # The last line that the command printed, and all of them.
     message: str
     said: str = ""
+    exit_status: int | None = None
 
 
 class Fleet:
@@ -63,7 +64,7 @@ class Fleet:
         if arguments[0] != "query" or done.returncode:
             with (self.directory / "commands.log").open("a") as log:
                 print(f"{time.strftime('%T')} fluvial {' '.join(arguments)}\n{said}\n[{done.returncode}]", file=log)
-        return Result(done.returncode == 0, done.stdout, said.rpartition("\n")[2], said)
+        return Result(done.returncode == 0, done.stdout, said.rpartition("\n")[2], said, done.returncode)
 
     def must(self, *arguments: str) -> bytes:
         result = self.run(*arguments)

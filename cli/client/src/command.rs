@@ -13,6 +13,7 @@ use crate::commands::fleet::{cluster, doctor, kubeconfig, status, token, ui};
 use crate::commands::objects::{apply, delete, describe, edit, get, query, watch};
 use crate::commands::work::{flow, load, mount, op, placement, process};
 use crate::commands::{completion, migrate};
+use crate::reboot::Reboot;
 use crate::{nouns, output};
 
 #[derive(Debug, Subcommand)]
@@ -160,13 +161,20 @@ impl Command {
         }
     }
 
-    /// Whether the command sets up continuing work, such as a repeating sync, which needs the fleet to keep running
-    /// after the command returns.
-    pub const fn leaves_work(&self) -> bool {
+    /// What the user has said about reboots, if the command sets up continuing work, such as a repeating sync, which
+    /// needs the fleet to keep running after the command returns.
+    pub fn lasting_work(&self) -> Option<Reboot> {
         match self {
-            Self::Sync(arguments) => arguments.goes_on() && !arguments.is_dry_run(),
-            Self::Protect(arguments) => !arguments.is_dry_run(),
-            _ => false,
+            _ if self.is_dry_run() => None,
+            Self::Sync(arguments) => arguments.goes_on().then_some(arguments.schedule.reboot),
+            Self::Protect(arguments) => Some(arguments.reboot),
+            Self::Backup(arguments) => arguments.schedule.lasting_work(),
+            Self::Restore(arguments) => arguments.schedule.lasting_work(),
+            Self::Verify(arguments) => arguments.schedule.lasting_work(),
+            Self::Migrate(arguments) => arguments.schedule.lasting_work(),
+            Self::Load(arguments) => arguments.schedule.lasting_work(),
+            Self::Process(arguments) => arguments.schedule.lasting_work(),
+            _ => None,
         }
     }
 
@@ -214,15 +222,17 @@ impl Command {
                 Self::Hook(command) => hook::run(kubeconfig, command).await,
                 Self::Storage(command) => storage::run(kubeconfig, command).await,
                 Self::Placement(command) => placement::run(kubeconfig, command).await,
-                Self::Migrate(arguments) => migrate::run(kubeconfig, arguments).await,
-                Self::Sync(arguments) => Box::pin(sync::sync(kubeconfig, arguments)).await,
+                Self::Migrate(arguments) => arguments.left_out.apply(migrate::run(kubeconfig, arguments).await),
+                Self::Sync(arguments) => arguments.left_out.apply(Box::pin(sync::sync(kubeconfig, arguments)).await),
                 Self::Ls(arguments) => Box::pin(dataset::run(kubeconfig, dataset::Command::Ls(arguments))).await,
                 Self::Verify(arguments) => Box::pin(verify::verify(kubeconfig, arguments)).await,
                 Self::Cutover(arguments) => Box::pin(cutover::cutover(kubeconfig, arguments)).await,
-                Self::Protect(arguments) => Box::pin(protect::run(kubeconfig, arguments)).await,
+                Self::Protect(arguments) => {
+                    arguments.left_out.apply(Box::pin(protect::run(kubeconfig, arguments)).await)
+                }
                 Self::Load(arguments) => load::run(kubeconfig, arguments).await,
                 Self::Backup(arguments) => backup::run(kubeconfig, arguments).await,
-                Self::Restore(arguments) => backup::restore(kubeconfig, arguments).await,
+                Self::Restore(arguments) => arguments.left_out.apply(backup::restore(kubeconfig, arguments).await),
                 Self::Repository(command) => repository::run(kubeconfig, command).await,
                 Self::Mount(arguments) => mount::run(kubeconfig, arguments).await,
                 Self::Unmount(arguments) => mount::unmount(kubeconfig, arguments).await,

@@ -76,6 +76,7 @@ fn run(mut script: String, variables: &[(&str, &str)]) {
         .env("PATH", format!("{}:{}", programs.join(":"), std::env::var("PATH").unwrap()))
         .env("HOME", home)
         .env("TMPDIR", home)
+        .env("FLUVIAL_UNTIL_REBOOT", "true")
         .envs(variables.iter().copied())
         .stdin(Stdio::null())
         .stdout(transcript.try_clone().unwrap())

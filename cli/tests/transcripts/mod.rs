@@ -63,9 +63,60 @@ fn a_hundred_odd_entries_take_ten_lines_at_first_and_five_later() {
     for limit in [10, 5] {
         let printed = reader.run("fluvial sync ./odd --to s3://archive/odd", Output::Pipe);
         let text = reader::without_chance(&String::from_utf8_lossy(&printed.stdout));
-        assert!(printed.status.success() && text.contains("s3://archive/odd is up to date, except for"), "{text}");
+        assert!(
+            printed.status.code() == Some(3) && text.contains("s3://archive/odd is up to date, except for"),
+            "{text}"
+        );
         assert!(text.lines().count() <= limit && text.lines().all(|line| line.chars().count() <= 160), "{text}");
     }
+}
+
+// Promise: accounts/left-out
+#[test]
+fn data_that_is_left_out_has_an_exit_status_of_its_own() {
+    Reader::new().prepare(
+        r"mkdir papers && echo a >papers/a && mkfifo papers/pipe
+        status() { fluvial $* >said 2>&1 && echo 0 || echo $?; }
+        test $(status sync ./papers --to ./copy -q) = 0 && test ! -s said
+        echo thesis >papers/$'r\xe9sum\xe9'
+        test $(status sync ./papers --to ./copy -q --name odd) = 3
+        grep '1 entry with data was left out' said
+        test $(status op wait odd) = 3
+        test $(status sync ./papers --to ./one --to ./two) = 3
+        test $(status sync ./papers --to ./copy --allow-left-out) = 0
+        test $(status protect ./papers --to ./copy) = 3
+        test $(status protect ./papers --to ./copy --allow-left-out) = 0",
+    );
+}
+
+// Promise: accounts/closed-pipe
+#[test]
+fn a_closed_pipe_changes_no_exit_status() {
+    Reader::new().prepare(
+        r"mkdir old new && echo a >old/a && echo b >new/b
+        exec 3> >(true) && wait $!
+        status() { fluvial $* >&3 2>&3 && echo 0 || echo $?; }
+        test $(status sync ./old --to ./copy) = 0
+        cmp old/a copy/a
+        test $(status verify ./old ./new) = 1
+        test $(status ls ./old) = 0
+        rm old/a
+        test $(status sync ./old --to ./copy) = 1",
+    );
+}
+
+// Promise: accounts/outer-links
+#[test]
+fn a_sync_says_that_links_lead_out_of_the_copy() {
+    Reader::new().prepare(
+        r"mkdir -p blobs snapshot/deep && echo weights >blobs/1 && echo a >snapshot/a
+        ln -s ../blobs/1 snapshot/model && ln -s ../a snapshot/deep/inside
+        for run in first repeat; do
+            fluvial sync ./snapshot --to s3://archive/links 2>&1 | grep '1 link leads out of the copy.*--follow-links'
+        done
+        fluvial sync ./snapshot --to ./files --follow-links >said 2>&1
+        if grep 'out of the copy' said; then exit 1; fi",
+    );
 }
 
 #[test]
@@ -137,26 +188,50 @@ fn nothing_is_promised_that_the_copies_do_not_have() {
     );
 }
 
-/// Tests the systemd unit that `fluvial up --at-boot` installs. No systemd is running here, so `systemctl` works
-/// offline and the test runs the unit's `ExecStart` command itself.
+/// Writes stand-ins for `systemctl` and `loginctl` on a machine that systemd runs while the file `booted` exists. The
+/// real `systemctl` enables the unit, offline.
+const SYSTEMD: &str = r#"mkdir bin photos && echo a >photos/a && unset FLUVIAL_UNTIL_REBOOT
+    printf '#!/bin/sh\necho "$*" >>~/lingers\n' >bin/loginctl
+    printf '#!/bin/sh\n[ "$1" = show ] || SYSTEMD_OFFLINE=1 exec %s "$@"\n[ -e ~/booted ] && echo Version=1\n' \
+        "$(command -v systemctl)" >bin/systemctl
+    chmod +x bin/* && PATH=~/bin:$PATH
+    unit=.config/systemd/user/default.target.wants/fluvial.service
+"#;
+
+// Promise: local-fleet/asks
+#[test]
+fn without_systemd_protect_asks_before_it_sets_anything_up() {
+    let commands = r#"if fluvial protect ./photos --to ./copy -q 2>said; then exit 1; fi
+        grep 'cannot outlive a reboot.*--until-reboot' said
+        if echo n | script -qec 'fluvial protect ./photos --to ./copy' said; then exit 1; fi
+        test ! -e copy && test ! -e .local/share/fluvial
+        echo y | script -qec 'fluvial protect ./photos --to ./copy' said
+        cmp photos/a copy/a
+        if fluvial sync ./photos --to ./other --schedule '0 2 * * *'; then exit 1; fi
+        fluvial protect ./photos --to ./copy --until-reboot 2>&1 | grep 'a reboot stops this'
+        fluvial down && fluvial up --detach
+        fluvial protect ./photos --to ./copy -q 2>&1 | grep 'will not start the local fleet'
+        test ! -e "$unit"
+        fluvial up --at-boot
+        test -e "$unit""#;
+    Reader::new().prepare(&[SYSTEMD, commands].concat());
+}
+
+/// No systemd is running here, so the test runs the unit's `ExecStart` command itself.
 // Promise: local-fleet/at-boot
 #[test]
 fn the_unit_for_a_reboot_is_enabled_and_lets_a_follower_go_on() {
-    let reader = Reader::new();
-    reader.prepare(
-        r#"mkdir bin photos && echo a >photos/a
-        printf '#!/bin/sh\necho "$*" >~/lingers\n' >bin/loginctl && chmod +x bin/loginctl
-        fluvial sync ./photos --to ./copy --follow --interval 1s 2>&1 | grep -F 'run `fluvial up --at-boot`'
-        PATH=~/bin:$PATH SYSTEMD_OFFLINE=1 fluvial up --at-boot
-        grep enable-linger lingers
-        unit=.config/systemd/user/default.target.wants/fluvial.service
-        systemd-analyze verify "$unit"
+    let commands = r#"touch booted
+        fluvial sync ./photos --to ./once
+        test ! -e "$unit"
         fluvial sync ./photos --to ./copy --follow --interval 1s 2>&1 | grep 'systemd starts the local fleet again'
+        grep enable-linger lingers
+        systemd-analyze verify "$unit"
         fluvial down
         echo b >photos/b
         eval "$(sed -n 's/^ExecStart=//p' "$unit")" >unit.log 2>&1 &
         until cmp photos/b copy/b; do sleep 0.2; done
         fluvial down
-        wait $!"#,
-    );
+        wait $!"#;
+    Reader::new().prepare(&[SYSTEMD, commands].concat());
 }

@@ -78,6 +78,8 @@ impl Reader {
             .env("PATH", format!("{}:{}", programs.display(), std::env::var("PATH").unwrap()))
             .env("HOME", self.home.path())
             .envs([("SHELL", "/bin/bash"), ("TERM", "xterm"), ("AWS_EC2_METADATA_DISABLED", "true")])
+            // The tests install no unit, and their output does not depend on whether the machine has systemd.
+            .env("FLUVIAL_UNTIL_REBOOT", "true")
             .env("AWS_ENDPOINT_URL", &self.store.endpoint)
             .env("AWS_ACCESS_KEY_ID", &self.store.access_key)
             .env("AWS_SECRET_ACCESS_KEY", &self.store.secret_key)

@@ -10,7 +10,6 @@
 //!
 //! Deliberately absent: writes (done by the store) and freshness (the caller makes a linearizable read first).
 
-mod comparison;
 mod files;
 mod hints;
 mod outages;
@@ -32,10 +31,8 @@ use fluvial_kinds::search::{Request, Results};
 use fluvial_runtime::{Turn, Turns};
 use jiff::Timestamp;
 use rusqlite::Statement;
-use rusqlite::types::ValueRef;
 use serde_json::{Value, json};
 
-use self::comparison::Fingerprint;
 pub use self::files::{FileIndex, run_indexer};
 use self::outages::Outages;
 pub use self::outages::PendingOutage;
@@ -47,9 +44,8 @@ pub use self::row_filter::RowFilter;
 
 /// The memory reserved for a result grows in steps of at least this size, so that most rows need not lock the budget.
 const RESERVATION_STEP: usize = 16 * 1024;
-/// The SQL semantics for a statement that does not choose between SQLite's and PostgreSQL's. Existing clients rely on
-/// SQLite's.
-const DEFAULT_RULES: Rules = Rules::Sqlite;
+/// The SQL semantics in which the hub's own statements are written.
+const OWN_RULES: Rules = Rules::Sqlite;
 
 /// An encoded query result.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -131,9 +127,9 @@ impl QueryEngine {
         json!({ "tables": TABLES.iter().map(table).collect::<Value>() })
     }
 
-    /// Runs one statement on this replica's applied state, with rows filtered by `row_filter`.
+    /// Runs one of the hub's own statements on this replica's applied state, with rows filtered by `row_filter`.
     pub async fn query(&self, sql: &str, format: Format, row_filter: &RowFilter) -> Result<Answer, QueryError> {
-        self.query_with(DEFAULT_RULES, sql, format, row_filter).await
+        self.query_with(OWN_RULES, sql, format, row_filter).await
     }
 
     /// Like [`Self::query`], but uses the SQL semantics `rules`, SQLite's or PostgreSQL's, unless the statement chooses
@@ -148,54 +144,7 @@ impl QueryEngine {
         let limits = self.limits;
         let memory = self.memory.empty(RESULTS);
         self.run(self.translator(sql, rules), row_filter, Arc::default(), move |statement, translation| {
-            collect(statement, translation, format, &limits, memory, |_| {})
-        })
-        .await
-    }
-
-    /// Like [`Self::query`], but also returns a warning if PostgreSQL's semantics would give other rows than SQLite's,
-    /// the default. A statement that chooses its own semantics gets no warning.
-    pub async fn query_and_compare(
-        &self,
-        sql: &str,
-        format: Format,
-        row_filter: &RowFilter,
-    ) -> Result<(Answer, Option<String>), QueryError> {
-        let limits = self.limits;
-        let translate_for_postgres = self.translator(sql, Rules::Postgres);
-        let memory = self.memory.empty(RESULTS);
-        let default_run =
-            self.run(self.translator(sql, DEFAULT_RULES), row_filter, Arc::default(), move |statement, translation| {
-                let may_differ = translation.has_default_rules
-                    && translate_for_postgres().ok().is_none_or(|other| other.differs_from(translation));
-                let mut fingerprint = Fingerprint::default();
-                let answer = collect(statement, translation, format, &limits, memory, |cell| fingerprint.add(cell))?;
-                Ok((answer, may_differ.then(|| fingerprint.finish())))
-            });
-        let (answer, default_fingerprint) = default_run.await?;
-        // The fingerprint is set only if the other rules may return other rows.
-        let Some(default_fingerprint) = default_fingerprint else { return Ok((answer, None)) };
-        let warning = match self.fingerprint(sql, Rules::Postgres, row_filter).await {
-            Ok(postgres_fingerprint) if postgres_fingerprint == default_fingerprint => None,
-            // If a second run under the default rules differs too, the data is changing, and the difference says
-            // nothing about the rules.
-            Ok(_)
-                if self
-                    .fingerprint(sql, DEFAULT_RULES, row_filter)
-                    .await
-                    .is_ok_and(|rerun| rerun != default_fingerprint) =>
-            {
-                None
-            }
-            postgres_run => Some(comparison::warning(postgres_run.as_ref().err())),
-        };
-        Ok((answer, warning))
-    }
-
-    /// Runs a statement under `rules`, and returns a hash of its rows.
-    async fn fingerprint(&self, sql: &str, rules: Rules, row_filter: &RowFilter) -> Result<u64, QueryError> {
-        self.run(self.translator(sql, rules), row_filter, Arc::default(), |statement, _| {
-            comparison::fingerprint(statement)
+            collect(statement, translation, format, &limits, memory)
         })
         .await
     }
@@ -209,7 +158,7 @@ impl QueryEngine {
         cancelled: Arc<AtomicBool>,
         read: impl FnOnce(&mut Statement<'_>) -> Result<T, Failure> + Send + 'static,
     ) -> Result<T, QueryError> {
-        self.run(self.translator(sql, DEFAULT_RULES), row_filter, cancelled, |statement, _| read(statement)).await
+        self.run(self.translator(sql, OWN_RULES), row_filter, cancelled, |statement, _| read(statement)).await
     }
 
     /// Like [`Self::read`], for a statement that the caller has already translated.
@@ -349,15 +298,13 @@ fn prepare_select<'a>(
     Ok(statement)
 }
 
-/// Runs a statement and encodes its rows in `format`, within the limits on rows, bytes and memory. `observe` is called
-/// with every cell.
+/// Runs a statement and encodes its rows in `format`, within the limits on rows, bytes and memory.
 fn collect(
     statement: &mut Statement<'_>,
     translation: &Translation,
     format: Format,
     limits: &Limits,
     mut memory: Reservation,
-    mut observe: impl FnMut(ValueRef<'_>),
 ) -> Result<Answer, Failure> {
     let over_limit = |limit: String| Failure::Query(QueryError::Limit { limit });
     let columns = output::columns(statement, translation);
@@ -371,7 +318,6 @@ fn collect(
             return Err(over_limit(format!("more than {} rows; use LIMIT or an aggregate", limits.rows)));
         }
         let cells = (0..column_count).map(|i| row.get_ref(i)).collect::<rusqlite::Result<Vec<_>>>()?;
-        cells.iter().copied().for_each(&mut observe);
         sink.row(&cells).map_err(Failure::Query)?;
         if sink.size() > limits.bytes {
             return Err(over_limit(format!("the answer has more than {} bytes; select less", limits.bytes)));

@@ -61,18 +61,9 @@ pub async fn query(
         state.objects.store.get("/registry", fluvial_raft::Consistency::Linearizable).await?;
     }
     let catalog = state.catalog.for_user(state.memory.clone());
-    // These options are query parameters, because earlier hubs would refuse unknown fields in the body.
-    let has_option = |option| request.uri.query().unwrap_or_default().split('&').any(|pair| pair == option);
-    let (answer, warning) = if has_option("rules=postgresql") {
-        (catalog.query_with(Rules::Postgres, &query_request.sql, query_request.format, row_filter).await?, None)
-    } else if has_option("compare=true") {
-        catalog.query_and_compare(&query_request.sql, query_request.format, row_filter).await?
-    } else {
-        (catalog.query(&query_request.sql, query_request.format, row_filter).await?, None)
-    };
+    let answer = catalog.query_with(Rules::Postgres, &query_request.sql, query_request.format, row_filter).await?;
     let mut response = Response::new(Body::from(answer.bytes));
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(answer.media_type));
-    super::verbs::write::warn(&mut response, warning.as_slice());
     Ok(response)
 }
 

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use fluvial_base::store::{KeyValue, Txn, TxnOutcome};
-use fluvial_kinds::kinds::operation::Operation as _;
+use fluvial_kinds::kinds::Recurring as _;
 use fluvial_kinds::kinds::placement::DatasetChoice;
 use fluvial_kinds::kinds::{CopyRule, DataMigrate, Placement};
 use fluvial_kinds::resource::{Kind, Resource};

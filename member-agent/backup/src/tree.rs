@@ -3,6 +3,7 @@
 use std::ffi::OsStr;
 use std::sync::Arc;
 
+use fluvial_base::file_report::without_data;
 use fluvial_base::manifest::{Digest, Entry, File, RelativePath, Selection};
 use fluvial_transfer::TransferError;
 use fluvial_transfer::backend::check_link_target;
@@ -99,9 +100,9 @@ pub(crate) fn entry_of(node: &Node, digest: Option<Digest>) -> Result<Entry, Str
             check_link_target(target)?;
             Ok(Entry::Symlink { target: target.to_owned() })
         }
-        NodeType::Fifo => Err("it is a fifo".to_owned()),
-        NodeType::Socket => Err("it is a socket".to_owned()),
-        NodeType::Dev { .. } | NodeType::Chardev { .. } => Err("it is a device".to_owned()),
+        NodeType::Fifo => Err(without_data::FIFO.to_owned()),
+        NodeType::Socket => Err(without_data::SOCKET.to_owned()),
+        NodeType::Dev { .. } | NodeType::Chardev { .. } => Err(without_data::DEVICE.to_owned()),
     }
 }
 

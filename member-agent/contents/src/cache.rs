@@ -2,6 +2,7 @@
 //!
 //! Invariant: everything here can be read again, so a damaged cache is replaced.
 
+use std::collections::{HashMap, HashSet};
 use std::path::Path;
 
 use fluvial_base::contents::{Column, Dialect};
@@ -11,7 +12,7 @@ use rusqlite::{Connection, ErrorCode, OptionalExtension as _, Result, Row};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::formats::{Format, Header, Rows};
+use crate::formats::{Format, Header, NULL, Rows, STRING, unique_names};
 use crate::layout::{self, Place};
 
 /// The cache's tables. In `files`, the column `key` sorts in the manifest's order. `tree` is a hash of a file's format
@@ -31,6 +32,23 @@ const SCHEMA: &str = "
 pub(crate) struct Schema {
     pub columns: Vec<Column>,
     pub dialect: Option<Dialect>,
+}
+
+impl Schema {
+    /// Whether the names may be the values of a first row: the file has only text, and that row looks like the others.
+    pub fn is_in_doubt(&self) -> bool {
+        self.dialect.as_ref().is_some_and(|dialect| dialect.has_header && !dialect.has_contrast)
+            && self.columns.iter().all(|column| matches!(column.data_type.as_str(), STRING | NULL))
+    }
+
+    /// The same columns with numbers in place of their names.
+    fn numbered(self) -> Self {
+        let names = unique_names(vec![""; self.columns.len()]);
+        Self {
+            columns: names.into_iter().map(|name| Column::new(name, STRING)).collect(),
+            dialect: self.dialect.map(|dialect| Dialect { has_header: false, ..dialect }),
+        }
+    }
 }
 
 /// What is known about a file.
@@ -242,12 +260,21 @@ impl Cache {
     }
 
     /// Calls `visit` with the path, size and state of each file, in the order of the manifest.
+    ///
+    /// A first row that is in doubt counts as the header only if files of different sizes share it. Otherwise it counts
+    /// as a row, which makes the number of rows an estimate, and the columns are numbered.
     pub fn visit(&self, mut visit: impl FnMut(&RelativePath, u64, State)) -> Result<()> {
+        let mut select = self
+            .0
+            .prepare("SELECT shape FROM files WHERE state = 'read' GROUP BY shape HAVING min(size) < max(size)")?;
+        let shared_shapes: HashSet<i64> = select.query_map([], |row| row.get(0))?.collect::<Result<_>>()?;
+        let mut numbered_by_schema = HashMap::new();
         let mut select = self
             .0
             .prepare("SELECT key, size, mtime, state, schema, shape, rows, is_exact, reason FROM files ORDER BY key")?;
         let mut rows = select.query([])?;
         while let Some(row) = rows.next()? {
+            let path = path_of(row)?;
             let state = match row.get::<_, String>(3)?.as_str() {
                 "read" => {
                     let rows = match row.get::<_, Option<i64>>(6)?.map(i64::cast_unsigned) {
@@ -255,15 +282,36 @@ impl Cache {
                         Some(count) => Rows::Estimated(count),
                         None => Rows::Unknown,
                     };
-                    State::Read { schema: row.get(4)?, shape: row.get(5)?, rows }
+                    let (schema, shape) = (row.get(4)?, row.get(5)?);
+                    let numbered = match numbered_by_schema.get(&schema) {
+                        _ if shared_shapes.contains(&shape) => None,
+                        Some(known) => *known,
+                        None => self.numbered_if_in_doubt(schema, &path)?,
+                    };
+                    numbered_by_schema.insert(schema, numbered);
+                    match numbered {
+                        Some((schema, shape)) => {
+                            let rows = rows.count().map_or(Rows::Unknown, |count| Rows::Estimated(count + 1));
+                            State::Read { schema, shape, rows }
+                        }
+                        None => State::Read { schema, shape, rows },
+                    }
                 }
                 "other" => State::Other,
                 "waiting" | "unsampled" => State::Unsampled,
                 name => State::Skipped { reason: row.get(8)?, may_pass: name == "unavailable" },
             };
-            visit(&path_of(row)?, file_of(row)?.size, state);
+            visit(&path, file_of(row)?.size, state);
         }
         Ok(())
+    }
+
+    /// If the names of the schema `id` are in doubt, stores one with numbered columns, and returns its id and shape.
+    fn numbered_if_in_doubt(&self, id: i64, path: &RelativePath) -> Result<Option<(i64, i64)>> {
+        let Some(numbered) = Some(self.schema(id)?).filter(Schema::is_in_doubt).map(Schema::numbered) else {
+            return Ok(None);
+        };
+        Ok(Some((self.put_schema(&numbered)?, shape(path, Format::Csv, &numbered.columns))))
     }
 
     /// Loads a stored schema by its id. A schema that cannot be parsed is returned as empty.

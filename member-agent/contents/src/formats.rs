@@ -15,10 +15,11 @@ mod values;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
+pub(crate) use self::delimited::unique_names;
 pub(crate) use self::header::{Header, MAX_HEADER_BYTES, Rows, exclusively};
 pub(crate) use self::text::decode as decode_text;
 pub(crate) use self::thrift::check_schema as check_parquet_schema;
-pub(crate) use self::values::{NULL, text_type, wider};
+pub(crate) use self::values::{NULL, STRING, text_type, wider};
 use crate::error::Unread;
 use crate::source::SourceFile;
 

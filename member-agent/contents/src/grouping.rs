@@ -384,6 +384,9 @@ impl Group {
             _ if counted_files < files => {
                 Some(format!("the rows are estimated from {}", count(counted_files, "file", "files")))
             }
+            _ if has_estimates && dialect.is_some_and(|dialect| !dialect.has_header) => {
+                Some("the number of rows is an estimate".to_owned())
+            }
             _ => {
                 has_estimates.then(|| "the rows and columns are estimated from the beginnings of the files".to_owned())
             }

@@ -115,10 +115,10 @@ fn delimited_text_is_read_as_people_save_it() {
         (b"sep=;\nname;age\nZoe, Jr.;3\nAl, Sr.;4\n", PEOPLE),
         (b"# Exported on Monday\n# by hand, twice\nname, age\n\"Zoe,\n\"\"Z\"\"\",3\nAl,4\n", PEOPLE),
         (b"Staff list\n\nname,age\nZoe,3,\nAl,4,\n", PEOPLE),
-        (b"soci\xe9t\xe9;prix\nA;1,5\nB;2,5\n", "2: société string, prix string"),
+        (b"soci\xe9t\xe9;prix\nA;1,50\nB;2,50\n", "2: société string, prix string"),
         (b",a,a\n0,1.5,007\n1,2,12\n", "2: column0 int64, a double, a_1 string"),
         (b"d,t,b\n2026-01-02,2026-01-02 08:00:00,true\n", "1: d date, t timestamp, b bool"),
-        (b"only,names\n", "0: only string, names string"),
+        (b"only,names\n", "~1: column0 string, column1 string"),
         (b"", ""),
         (b"PK\x03\x04\x14\x00\x00\x00", "it is a ZIP archive or a workbook, and those are not read"),
         (b"\x89PNG\r\n\x1a\n\x00", "it is not text"),
@@ -143,6 +143,8 @@ fn no_value_of_a_row_is_described() {
         ("numbers.csv", "secret,3\nother,4\n"),
         ("addresses.tsv", "Ann\tsecret@example.org\nBob\tbob@example.org\n"),
         ("dates/a.csv", "secret;03.02.1984;4200,50\nother;01.01.1990;5100,00\n"),
+        ("patients/a.csv", "secret,diabetes\nbob,asthma\n"),
+        ("patients/copy.csv", "secret,diabetes\nbob,asthma\n"),
         ("sheet.xlsx", "secret"),
         ("named.csv", "name\nsecret\n"),
         ("rows.jsonl", "{\"a\": \"secret\", \"b\": {\"secret\": 1}}\n"),
@@ -153,8 +155,19 @@ fn no_value_of_a_row_is_described() {
         ("records.json", "[{\"a\": \"secret\"}]"),
     ]);
     let contents = folder.describe();
-    assert_eq!((contents.tables.len(), contents.skipped_files), (7, 3));
+    assert_eq!((contents.tables.len(), contents.skipped_files), (8, 3));
     assert!(!format!("{contents:?}").contains("secret"), "{contents:?}");
+}
+
+// Promise: catalog/no-values
+#[test]
+fn a_first_row_of_text_is_a_header_only_with_evidence() {
+    assert_eq!(found_in("t.csv", "alice,flu\nbob,cold\neve,gout\n"), "~3: column0 string, column1 string");
+    assert_eq!(found_in("t.csv", "name,email\nAnn,ann@example.org\n"), "1: name string, email string");
+    let folder = Folder::new(&[("a.csv", "name,town\nAnn,Oslo\n")]);
+    assert_eq!(summary(&folder.describe().tables[0]), "~2: column0 string, column1 string");
+    folder.write("b.csv", "name,town\nBob,Bergen\n");
+    assert_eq!(summary(&folder.describe().tables[0]), "2: name string, town string");
 }
 
 #[test]

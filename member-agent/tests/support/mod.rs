@@ -462,8 +462,8 @@ impl AgentService for Service {
 
     async fn find_range_hashes(
         &self,
-        _: Request<fluvial_proto::v1::RangeHashesRequest>,
-    ) -> Result<Response<fluvial_proto::v1::RangeHashes>, Status> {
+        _: Request<RangeHashesRequest>,
+    ) -> Result<Response<RangeHashes>, Status> {
         Err(Status::unimplemented("this hub has no other agents"))
     }
 

@@ -15,7 +15,7 @@ use crate::uri::Uri;
 /// Adds the names of the command's datasets and Storages, and the paths of its copies, to the user's settings.
 ///
 /// # Errors
-/// If a source names a version, a copy would leave no room for restore points beside it, or a target is an archive.
+/// If a source names a version, a copy would leave no room for the rule's records beside it, or a target is an archive.
 pub fn complete(mut change: RuleChange, request: &LocationRequest, resolved: &Resolved) -> Result<RuleChange, String> {
     if let Some(version) = request.sources.iter().find(|source| source.contains('@') && !source.contains("://")) {
         return Err(format!("{version} must be a name alone: a rule keeps the current version and all tagged ones"));
@@ -30,7 +30,7 @@ pub fn complete(mut change: RuleChange, request: &LocationRequest, resolved: &Re
                 format!("so name a directory in it: --to {}", argument(&format!("{uri}/{}", change.default_name())))
             };
             return Err(format!(
-                "a rule keeps its restore points beside the copy; nothing can be written beside {uri}, {advice}"
+                "a rule keeps its records beside the copy; nothing can be written beside {uri}, {advice}"
             ));
         }
         let uri = Uri::parse(&storage.spec.uri).and_then(|top| top.join(path)).map(|uri| uri.to_string());

@@ -1,7 +1,7 @@
 //! Chooses, changes or registers the Storage for a target location.
 //!
 //! A new Storage is placed at the parent directory of the target, if that can be used. If the copy filled the whole
-//! Storage, there would be no room beside it for its claim and its earlier versions. A registered Storage further up is
+//! Storage, there would be no room beside it for its claim, and its earlier versions would lie inside it. A registered Storage further up is
 //! not used, because another fleet would look for the claim in the parent directory.
 
 use fluvial_kinds::locations::{REGISTERED, is_registered};

@@ -117,7 +117,9 @@ fn try_again(flow: &DataFlow, status: &mut DataFlowStatus) -> bool {
         let progress = std::mem::take(&mut status.operation.progress);
         let observed_generation = status.operation.observed_generation;
         let runs = status.operation.runs.take();
-        status.operation = OperationStatus { progress, observed_generation, runs, ..OperationStatus::default() };
+        let data_left_out = status.operation.data_left_out;
+        status.operation =
+            OperationStatus { progress, observed_generation, runs, data_left_out, ..OperationStatus::default() };
     }
     needs_rerun.contains(&true)
 }
@@ -170,7 +172,11 @@ fn running(inputs: &Inputs<'_>, plan: &mut Plan, step: &FlowStep, mut step_statu
     let has_timed_out = timeout_and_start
         .is_some_and(|(seconds, started)| inputs.now.duration_since(started).as_secs() >= i64::from(seconds));
     match operation_status.phase {
-        OperationPhase::Complete => with_phase(step_status, StepPhase::Complete, operation_status.message),
+        OperationPhase::Complete => {
+            let of_flow = &mut plan.status.operation.data_left_out;
+            *of_flow = operation_status.data_left_out.max(*of_flow);
+            with_phase(step_status, StepPhase::Complete, operation_status.message)
+        }
         OperationPhase::Cancelled if is_stopped(inputs.flow) => {
             with_phase(step_status, StepPhase::Cancelled, operation_status.message)
         }

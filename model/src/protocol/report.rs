@@ -292,6 +292,9 @@ pub struct PassResult {
     pub has_empty_sources: bool,
     /// The pass has changed the contents of a mirror's file, while the file's size and time stayed the same.
     pub has_rewrites: bool,
+    /// The number of symbolic links that lead out of the copy.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub outer_links: Option<std::num::NonZeroU64>,
     /// The first few paths of other people's files at the target.
     pub foreign: Vec<String>,
     /// The first few paths at which a check has found other contents.
@@ -311,6 +314,9 @@ pub struct PassResult {
     /// not read.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub warnings: Option<Vec<String>>,
+    /// A sentence for each directory whose metadata files name the old source, and are not rewritten.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub names_old_place: Vec<String>,
     /// The first few tables that the pass has checked or relocated, starting with those that have a problem.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tables: Option<Vec<RelocatedTable>>,
@@ -340,6 +346,11 @@ pub struct PassResult {
 }
 
 impl PassResult {
+    /// Whether the pass met files that had changed or vanished since it listed them. It may have missed other changes.
+    pub fn saw_source_change(&self) -> bool {
+        self.changes.changed_meanwhile + self.files.count(crate::file_report::FileReason::Vanished) > 0
+    }
+
     /// The pass's tally of the files at both ends. Older agents send none, so it is then rebuilt from their counts of
     /// changes and their file report.
     pub fn account(&self) -> Account {

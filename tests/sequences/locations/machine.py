@@ -94,7 +94,7 @@ class Machine:
 
     def run(self, *words: str, **variables: str) -> Result:
         proxy = f"http://127.0.0.1:{self._proxy.getsockname()[1]}"
-        env = environment(self.home, HTTPS_PROXY=proxy, TMPDIR=str(self.home), **variables)
+        env = environment(self.home, HTTPS_PROXY=proxy, TMPDIR=str(self.home), FLUVIAL_UNTIL_REBOOT="true", **variables)
         line = shlex.join([*(f"{name}={value}" for name, value in variables.items()), "fluvial", *words])
         try:
             result = subprocess.run(

@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from ..world import ViolationError
 from .judges import Comparison, Difference
 from .limits import HADOOP_MARKER, Case, is_verified, limit_of, survives_a_mirror
-from .pair import SECRET, Options, Outcome, Pair, Row
+from .pair import LEFT_OUT, SECRET, Options, Outcome, Pair, Row
 from .places import Entries, clashes, fits_a_folder, is_text, parents
 
 Violations = Iterator[ViolationError]
@@ -101,7 +101,7 @@ class Pass:
         return [difference for difference in self.differences if difference.kind in kinds]
 
     def violations(self) -> list[ViolationError]:
-        checks = [self._check_bounds, self._check_removals, self._check_modes, self._check_exit]
+        checks = [self._check_bounds, self._check_removals, self._check_modes, self._check_exit, self._check_data]
         if self.has_finished:
             checks += [
                 self._check_report,
@@ -350,6 +350,21 @@ class Pass:
                 yield ViolationError("a filter that selects nothing fails", outcome.message)
         elif not self._has_cause():
             yield ViolationError(f"a command fails only with a cause ({outcome.reason or 'refused'})", outcome.message)
+
+    def _check_data(self) -> Violations:
+        outcome = self.outcome
+        lacking = self.of_kind("missing", "contents")
+        entries = {one: self.now.source[one.path] for one in lacking if one.path in self.now.source}
+        if outcome.exit_status == 0 and not self.options.has("--allow-left-out"):
+            with_data = [one for one, entry in entries.items() if entry.body]
+            yield from broken("exit status 0 means that no data is missing", with_data, outcome.message)
+        # A directory whose name is not UTF-8 is not listed, so it may have data even if the filter selects none.
+        is_unlisted = any(path.endswith("/") and not is_text(path) for path in self.now.source)
+        has_cause = is_unlisted or any(
+            entry.kind not in ("fifo", "socket") or not is_text(one.path) for one, entry in entries.items()
+        )
+        if outcome.exit_status == LEFT_OUT and not has_cause and not self.written:
+            yield ViolationError("exit status 3 means that more than fifos and sockets is missing", outcome.message)
 
     def _has_cause(self) -> bool:
         options = self.options

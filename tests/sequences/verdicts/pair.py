@@ -18,6 +18,8 @@ from .tally import Tally
 SECRET = b"This file lies outside the source and the target.\n"
 DATASET = "data"
 STORAGE = "new"
+# The exit status of a command that has done its work, but has left out data.
+LEFT_OUT = 3
 WAIT = ("--wait", f"--timeout={PATIENCE}s")
 
 
@@ -58,6 +60,8 @@ class Outcome:
     reason: str = ""
     rows: list[Row] = field(default_factory=list)
     status: dict[str, Any] = field(default_factory=dict)
+    # None if no command has waited for the pass.
+    exit_status: int | None = None
 
 
 @dataclass(frozen=True)
@@ -202,5 +206,7 @@ class Pair:
         status = self.status(name)
         if status is None:
             return Outcome(False, result.said if result else f"there is no operation {name}")
-        ok = result.ok if result else not status.get("follow", {}).get("failures")
-        return Outcome(ok, status.get("message", ""), status.get("reason", "Unknown"), self.report(name), status)
+        exit_status = result.exit_status if result else None
+        ok = result.ok or exit_status == LEFT_OUT if result else not status.get("follow", {}).get("failures")
+        reason = status.get("reason", "Unknown")
+        return Outcome(ok, status.get("message", ""), reason, self.report(name), status, exit_status)

@@ -21,7 +21,7 @@ from . import earlier, entries, mishaps
 from .judges import FILTERS, Comparison, Difference, select
 from .limits import is_hadoop_marker
 from .oracle import Pass, as_reported, broken, changed, changed_contents, covers, files, is_reported
-from .pair import DATASET, STORAGE, WAIT, Layout, Options, Outcome, Pair, Row
+from .pair import DATASET, LEFT_OUT, STORAGE, WAIT, Layout, Options, Outcome, Pair, Row
 from .places import Entries, Folder, Place, clashes, fits_a_folder, is_text
 from .tally import Tally
 
@@ -232,18 +232,18 @@ class Protect(Options, Step):
             pair.counted_before_rule = pair.query(counted_at)
         result = pair.fleet.run("protect", *pair.ends(options), "--name=rule", *WAIT)
         # The rule may have deleted the operation that failed, but its error repeats the reason.
-        outcome = Outcome(
-            result.ok, result.said, "Incomplete" if not result.ok and ": Incomplete: " in result.said else ""
-        )
+        is_met = result.exit_status in (0, LEFT_OUT)
+        reason = "Incomplete" if not is_met and ": Incomplete: " in result.said else ""
+        outcome = Outcome(is_met, result.said, reason, exit_status=result.exit_status)
         if pair.fleet.run("get", "copyrule", "rule").ok:
             pair.rule = options
             self._add_account(pair, outcome)
         # A rule makes no pass while its copy has the version (docs/semantics/accounts.md, "Limits").
-        if result.ok and pair.is_touched and pair.query(counted_at) == pair.counted_before_rule:
+        if is_met and pair.is_touched and pair.query(counted_at) == pair.counted_before_rule:
             pair.tally.add("results", "rule: no pass since the copy was changed")
             return ""
         # Such a change makes no version, so the account is old (docs/semantics/accounts.md, "Limits").
-        if result.ok and pair.has_changed_keys_under_rule:
+        if is_met and pair.has_changed_keys_under_rule:
             pair.tally.add("results", "rule: entries that no version has have changed")
             pair.target_entries = pair.target.read()
             pair.copied = None
@@ -273,7 +273,7 @@ class Protect(Options, Step):
 
 @dataclass(frozen=True)
 class Compare(Step):
-    """`verify A B`, which compares files and links, but not their attributes."""
+    """`verify A B`, whose exit status is about the contents of files and links."""
 
     filter: str = ""
     allow_left_out: bool = False

@@ -65,7 +65,7 @@ fn every_link_of_a_folder_is_backed_up_and_restored() {
     // read the source folder instead of the copy.
     for (name, skips) in [("whole", false), ("skipping", true)] {
         run(format!("dataset create {name} --mount {top}/source --option skip_unsupported={skips} --wait"));
-        run(format!("sync {name} --to disk --wait"));
+        run(format!("sync {name} --to disk --wait --allow-left-out"));
         backup(api, name, "vault", name);
         run(format!("restore {name} --repository vault --directory {top}/{name} --cluster a --wait"));
         for (link, target) in links {

@@ -193,7 +193,7 @@ fn what_was_left_out_is_counted_in_every_result_and_listed_whole() {
     for (n, line) in
         ["migrate odd --to one", "migrate odd --to one", "migrate odd --to two", "sync odd --to two"].iter().enumerate()
     {
-        run(api, &format!("{line} --name op-{n} --wait"), 0, "40 left out");
+        run(api, &format!("{line} --name op-{n} --wait"), 3, "40 left out");
         assert_eq!(run(api, &format!("op report op-{n}"), 0, "Unsupported link-39").lines().count(), 40);
     }
 }

@@ -57,7 +57,7 @@ export const ask = async <T>(sql: string, signal: AbortSignal, format = 'json') 
 
 /** For a statement that the user wrote: it gets PostgreSQL's rules, unless it chooses SQLite's. */
 export async function askAsPostgres(sql: string, signal: AbortSignal) {
-  const response = await send(`${FLEET}/query?rules=postgresql`, sql, signal, 'table');
+  const response = await send(`${FLEET}/query`, sql, signal, 'table');
   return (await response.json()) as { columns: { name: string; logicalType?: string }[]; rows: Cell[][] };
 }
 

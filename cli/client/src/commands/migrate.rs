@@ -26,6 +26,7 @@ use super::common::progress::{CommonStatus, Progress};
 use super::common::{operation, report};
 use crate::client;
 use crate::kinds::in_path;
+use crate::left_out::Consent;
 use crate::location::is_location;
 use crate::objects;
 use crate::output;
@@ -99,9 +100,11 @@ pub struct Arguments {
     #[arg(long, value_enum, default_value_t)]
     mode: Mode,
     #[command(flatten)]
+    pub(crate) left_out: Consent,
+    #[command(flatten)]
     copy: CopyArgs,
     #[command(flatten)]
-    schedule: operation::ScheduleArgs,
+    pub(crate) schedule: operation::ScheduleArgs,
     #[command(flatten)]
     start: operation::StartArgs,
 }

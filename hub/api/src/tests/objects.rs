@@ -295,20 +295,9 @@ async fn query_sees_earlier_writes() {
         hub.post(path, &json!({ "sql": "SELECT name FROM storages", "format": "csv", "consistency": "stale" })).await;
     assert_eq!((csv.code, csv.text.as_str()), (200, "name\ndisk\n"));
     let like = "SELECT count(*) AS n FROM datasets WHERE name LIKE 'D'";
-    for (query, sql, count, warning) in [
-        ("", like, 1, ""),
-        ("compare=true", like, 1, "PostgreSQL's give another"),
-        ("compare=true", &format!("/* postgresql */ {like}"), 0, ""),
-        ("compare=true", &format!("/* sqlite */ {like}"), 1, ""),
-        ("compare=true", &like.to_lowercase(), 1, ""),
-        ("compare=true", "SELECT round(2.2), 0.1 + 0.2, 1 AS n", 1, ""),
-        ("compare=true", "SELECT random(), 1 AS n", 1, ""),
-        ("compare=true", "SELECT count(1 / 0) AS n", 0, "PostgreSQL's give an error"),
-    ] {
-        let reply = hub.post(&format!("{path}?{query}"), &json!({ "sql": sql })).await;
-        let said = reply.headers.get("warning").map_or("", |header| header.to_str().unwrap());
-        assert!(said.contains(warning) && said.is_empty() == warning.is_empty(), "{sql}: {said}");
-        assert_eq!(reply.ok(200)[0]["n"], count, "{sql}");
+    for (comment, count) in [("", 0), ("/* postgresql */", 0), ("/* sqlite */", 1)] {
+        let answer = hub.post(path, &json!({ "sql": format!("{comment} {like}") })).await.ok(200);
+        assert_eq!(answer[0]["n"], count, "{comment}");
     }
     for (body, code) in [
         (json!({ "sql": "DELETE FROM datasets" }), 400),

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use fluvial_certs::DenyList;
 use fluvial_hub_core::access::{Caller, Denied, Verb, authorize};
 use fluvial_hub_core::clock::SharedClock;
-use fluvial_hub_core::objects::{Objects, PAGE};
+use fluvial_hub_core::objects::Objects;
 use fluvial_hub_core::rights::AuthorizationCache;
 use fluvial_hub_core::status::ApiError;
 use fluvial_model::access::ActionTarget;
@@ -22,20 +22,17 @@ use fluvial_model::routing::reads::{self, DatasetVersion};
 use fluvial_model::routing::route;
 use fluvial_proto::v1::read_service_server::ReadService;
 use fluvial_proto::v1::{ListReadableRequest, ReadGrant, ReadRequest, ReadableNames};
-use fluvial_raft::{Consistency, ListRequest};
+use fluvial_raft::Consistency;
 use serde_json::json;
 use tonic::metadata::MetadataValue;
 use tonic::{Request, Response, Status};
 
-use super::{AccessKey, KeyDatasets};
 use super::fallbacks::fallbacks;
 use super::loans::{clusters, lend, need_identity};
 use super::lookup::{resolve, secrets, sources};
 use super::permit::Permit;
+use super::{AccessKey, KeyDatasets};
 use crate::sessions::{self, SessionContext};
-
-/// The maximum number of pages of datasets that one listing examines.
-const MAX_PAGES: usize = 10;
 
 /// The implementation of the gRPC `ReadService`.
 pub struct ReadCalls {
@@ -195,7 +192,8 @@ impl ReadService for ReadCalls {
             let listed = if namespace.is_empty() { key_namespace } else { name };
             if (namespace.is_empty() || namespace == *key_namespace) && listed.starts_with(&prefix) {
                 let store_key = Dataset::INFO.key(key_namespace, name);
-                let stored = self.objects.store.get(&store_key, Consistency::Linearizable).await.map_err(unavailable)?;
+                let stored =
+                    self.objects.store.get(&store_key, Consistency::Linearizable).await.map_err(unavailable)?;
                 names.extend(stored.map(|_| listed.clone()));
             }
         }

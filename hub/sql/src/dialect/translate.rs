@@ -2,7 +2,7 @@
 
 use super::signatures::SQLITE_ONLY;
 use super::syntax::{Source, listed, statements};
-use super::translator::{Context, Relation, Rules, Translator, quote_name};
+use super::translator::{Context, Relation, Rules, Translator};
 use crate::error::{Result, SqlError, state};
 use crate::types::Type;
 
@@ -18,9 +18,6 @@ pub struct Translation {
     /// Whether a version column appears in `HAVING`, or inside an expression in `WHERE` or `ON`. SQLite does not pass
     /// such a condition down to the table scan.
     pub has_indirect_version: bool,
-    /// Whether nothing in the statement was specific to PostgreSQL or SQLite, so that it was translated under the
-    /// context's default rules.
-    pub has_default_rules: bool,
     /// Whether the statement runs on the system tables.
     pub(crate) is_introspection: bool,
     pub(crate) parameters: Vec<Type>,
@@ -50,15 +47,6 @@ impl Translation {
     /// running time.
     pub fn only_compares(&self) -> bool {
         super::plain::only_compares(&self.sql)
-    }
-
-    /// Whether two translations differ in more than the names of their columns.
-    pub fn differs_from(&self, other: &Self) -> bool {
-        let unnamed = |translation: &Self| {
-            let aliases = translation.columns.iter().map(|(name, _)| format!(" AS {}", quote_name(name)));
-            aliases.fold(translation.sql.clone(), |sql, alias| sql.replace(&alias, ""))
-        };
-        unnamed(self) != unnamed(other)
     }
 
     /// Translates a statement. `parameters` has the parameter types that the client specified.
@@ -119,7 +107,6 @@ impl Translation {
         Ok(Self {
             sql: if start == 0 { sql } else { format!("{} {sql}", source.text(0..start)) },
             has_indirect_version: translator.found.indirect_version,
-            has_default_rules: chosen_rules.is_none(),
             is_introspection: translator.is_introspection(),
             parameters: translator.parameters,
             columns: columns.known.into_iter().map(|(name, value)| (name, value.kind)).collect(),

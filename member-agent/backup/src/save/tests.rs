@@ -77,7 +77,7 @@ fn an_empty_password_opens_a_repository_but_creates_none() {
     let location = Location::new(format!("file://{}", path.display()));
     let target = Target { location, password: "".into(), untrimmed_password: None };
     let create = || Repository::create(&target, runtime.handle(), CancellationToken::new());
-    assert!(matches!(create(), Err(crate::BackupError::EmptyPassword { .. })));
+    assert!(matches!(create(), Err(BackupError::EmptyPassword { .. })));
     assert!(!path.join("config").exists());
     Repository::initialize(&target, runtime.handle(), CancellationToken::new()).unwrap();
     assert!(!create().unwrap());

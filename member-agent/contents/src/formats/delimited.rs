@@ -1,7 +1,9 @@
 //! Finds the delimiter, the header and the columns of CSV and TSV files, by the rules that DuckDB has for them.
 //!
 //! Invariant: a first row that looks like data is never used as the header, because its values would then be stored in
-//! the catalog as column names.
+//! the catalog as column names. If nothing tells the first row from data, [`Schema::is_in_doubt`] applies.
+//!
+//! [`Schema::is_in_doubt`]: crate::cache::Schema::is_in_doubt
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -142,12 +144,18 @@ pub(super) fn parse(file: &Text<'_>, usual_delimiter: u8) -> Result<Option<Heade
 
     // Count the other rows, and infer the columns' types from them.
     let mut column_types = vec![NULL; first_row.len()];
+    // For each column, whether all its fields look like values. `None` while all are empty.
+    let mut has_only_values = vec![None; first_row.len()];
     let mut row_count = 0;
     let mut last_field_has_line_break = false;
     for record in rows {
         last_field_has_line_break = record.iter().next_back().is_some_and(|field| field.trim_end().contains('\n'));
         if row_count < TYPE_ROWS {
             widen(&mut column_types, &record);
+            for (so_far, field) in has_only_values.iter_mut().zip(&record).filter(|(_, field)| text_type(field) != NULL)
+            {
+                *so_far = Some(*so_far != Some(false) && is_value(field));
+            }
         }
         row_count += 1;
     }
@@ -169,6 +177,10 @@ pub(super) fn parse(file: &Text<'_>, usual_delimiter: u8) -> Result<Option<Heade
         encoding: file.encoding.map(str::to_owned),
         skipped_lines: file.text[..first_row_offset + blank_bytes].matches('\n').count() as u64,
         has_header,
+        has_contrast: first_row
+            .iter()
+            .zip(has_only_values)
+            .any(|(field, below)| below == Some(true) && field.contains(char::is_alphabetic) && !is_value(field)),
         has_trailing_delimiter: shape.width > first_row.len(),
         has_comments: body.has_comments && body.text.contains("\n#") && !first_row[0].starts_with('#'),
     };
@@ -199,12 +211,16 @@ fn is_header(first_row: &StringRecord, column_types: &[&str]) -> bool {
         return has_unnamed_index
             || type_pairs.any(|(field_type, column_type)| wider(field_type, column_type) == STRING);
     }
-    // Dates, amounts and telephone numbers are often inferred as text, so recognise them by their digits.
-    let is_digits = |field: &str| field.matches(char::is_numeric).count() > 2 && !field.contains(char::is_alphabetic);
-    let has_value = first_row.iter().any(|field| is_unlikely_name(field) || is_digits(field));
+    let has_value = first_row.iter().any(is_value);
     let is_only_row = column_types.iter().all(|column_type| *column_type == NULL);
     let has_number = first_row.iter().any(|field| !matches!(text_type(field), STRING | NULL));
     !(has_value || (is_only_row && has_number))
+}
+
+/// Whether a field of text is no name of a column. Dates, amounts and telephone numbers are often inferred as text, so
+/// they are recognised by their digits.
+fn is_value(field: &str) -> bool {
+    is_unlikely_name(field) || (field.matches(char::is_numeric).count() > 2 && !field.contains(char::is_alphabetic))
 }
 
 /// Whether the only numbers of a row are two or more successive years, as in the header of a table of statistics.
@@ -218,7 +234,7 @@ fn is_row_of_years(row: &StringRecord) -> bool {
 
 /// Makes column names unique. An empty name becomes `column` and its zero-padded index, such as `column07`. A repeated
 /// name gets a suffix such as `_1`.
-fn unique_names(given_names: Vec<&str>) -> Vec<String> {
+pub(crate) fn unique_names(given_names: Vec<&str>) -> Vec<String> {
     let digits = given_names.len().saturating_sub(1).to_string().len();
     let mut taken_names = BTreeSet::new();
     let mut repeats_by_name: BTreeMap<String, usize> = BTreeMap::new();

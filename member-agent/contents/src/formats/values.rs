@@ -4,7 +4,7 @@ use jiff::civil::{Date, DateTime, Time};
 
 /// The type of a column in which no value was seen.
 pub(crate) const NULL: &str = "null";
-pub(super) const STRING: &str = "string";
+pub(crate) const STRING: &str = "string";
 
 /// Infers the narrowest column type for a value that is written as text, such as `int64` for `42`.
 pub(crate) fn text_type(value: &str) -> &'static str {

@@ -104,6 +104,22 @@ impl Attributes {
             .then(|| "only object stores keep content headers, user metadata and tags".to_owned())
     }
 
+    /// The names of the headers, and of the other kinds of attributes, in which `other` differs from these.
+    pub(crate) fn differences(&self, other: &Self) -> Vec<&'static str> {
+        let [mut own, mut other] = [self.clone(), other.clone()];
+        for attributes in [&mut own, &mut other] {
+            attributes.content_type.take_if(|kind| kind == UNTYPED_IN_S3);
+        }
+        let kinds = [
+            ("user metadata", own.metadata != other.metadata),
+            ("tags", own.tags != other.tags),
+            ("attributes that Fluvial does not copy or cannot read", own.unread.is_some() && other.unread.is_none()),
+        ];
+        let headers =
+            own.fields().into_iter().zip(other.fields()).map(|((name, own), (_, other))| (name, own != other));
+        headers.chain(kinds).filter_map(|(name, differs)| differs.then_some(name)).collect()
+    }
+
     /// Whether gzip is applied to a compressed format, and nothing forbids a store to remove that outer layer.
     fn is_compressed_twice(&self) -> bool {
         let lowercase = |field: &Option<String>| field.as_deref().unwrap_or_default().to_ascii_lowercase();

@@ -3,14 +3,10 @@
 use std::fmt::Display;
 use std::sync::{Arc, Mutex};
 
+pub(super) use fluvial_base::file_report::without_data::{DEVICE, FIFO, SOCKET, SPECIAL};
 use fluvial_base::file_report::{FileReason, ReportedFile};
 use fluvial_base::poison::Locked as _;
 
-pub(super) const FIFO: &str = "it is a fifo";
-pub(super) const SOCKET: &str = "it is a socket";
-pub(super) const DEVICE: &str = "it is a device";
-/// The reason for a special file of an unknown kind, since an SFTP server need not say which kind it is.
-pub(super) const SPECIAL: &str = "it is not a file, a directory or a link";
 pub(super) const LINK_NOT_UTF8: &str = "the target of the link is not UTF-8";
 /// The reason for an entry other than a directory whose name is not UTF-8. The report has that name escaped as ASCII.
 pub(crate) const NOT_UTF8: &str = "its name is not UTF-8";

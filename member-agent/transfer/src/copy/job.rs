@@ -344,6 +344,9 @@ pub struct CopyReport {
     /// Whether a file of a mirror got new contents while its size and time stayed the same.
     #[serde(default)]
     pub has_rewrites: bool,
+    /// The number of symbolic links that lead out of the copy.
+    #[serde(default)]
+    pub outer_links: u64,
     /// The changes that the job made or, if it made none, the changes that it planned.
     #[serde(default)]
     pub changes: Changes,

@@ -179,6 +179,7 @@ fn report(
         bytes_reused: meter.reused.load(Ordering::Relaxed),
         parts_reused: meter.parts_reused.load(Ordering::Relaxed),
         server: Some(pass.job.server()),
+        outer_links: 0,
         has_rewrites: manifest.is_some() && has_rewrites(pass, root),
         listed_root: manifest.map(|(_, listed)| listed),
         changes,

@@ -1,21 +1,25 @@
 //! Compares the contents of two trees, which need not be a source and its copy.
 //!
-//! Invariant: a file counts as equal only after it was read at both ends. Times and modes are ignored, and so are
-//! empty directories unless both trees are buckets. Between buckets, every key is compared.
+//! Invariant: a file counts as equal only after it was read at both ends. An equal file whose mode or attributes
+//! the target lacks is reported as a pass would report it. Times are ignored, and so are empty directories unless both
+//! trees are buckets. Between buckets, every key is compared.
 
 use fluvial_base::causes::chain;
 use fluvial_base::file_report::{FileReason, ReportedFile, Summary};
-use fluvial_base::manifest::block::MAX_TARGET_BYTES;
 use fluvial_base::manifest::{Digest, Entry, RelativePath};
 use futures::{StreamExt as _, stream};
 
 use super::compare::is_unlisted;
 use crate::backend::local::blocking;
-use crate::backend::{Detail, Reader, raw_keys};
+use crate::backend::{Attributes, Detail, Reader, raw_keys};
 use crate::records::listing::{Listed, Listing, OpenMount, Rows, raw};
 use crate::{BlockStore, TransferError, read_digest};
 
 const CONCURRENT_FILES: usize = 16;
+/// An object of up to this size is read with one request, which also gives its type, mode and attributes.
+const READ_AT_ONCE_BYTES: u64 = 1 << 20;
+/// The bits of a mode that every copy keeps: all but setuid and setgid.
+const KEPT_MODE: u32 = 0o1777;
 const ONLY_AT_TARGET: &str = "only the target has it";
 
 struct Tree<'a> {
@@ -60,9 +64,10 @@ pub async fn compare(
             .collect();
         let mut results = stream::iter(reads).buffer_unordered(CONCURRENT_FILES);
         while let Some(result) = results.next().await {
-            match result? {
-                Some(file) => source_listing.report(&file)?,
-                None => equal_count += 1,
+            let file = result?;
+            equal_count += u64::from(file.as_ref().is_none_or(|file| file.reason == FileReason::MetadataDropped));
+            if let Some(file) = file {
+                source_listing.report(&file)?;
             }
         }
         drop(results);
@@ -149,8 +154,10 @@ async fn difference(
         let sizes = format!("it has {} bytes at the source, and {} at the target", row.size(), other.size());
         return reported(FileReason::Different, &sizes);
     }
-    match tokio::try_join!(source.contents(row), target.contents(&other)) {
-        Ok((one, other)) if one == other => Ok(None),
+    match tokio::try_join!(source.read(row), target.read(&other)) {
+        Ok((original, copy)) if original.contents == copy.contents => {
+            original.lost_in(&copy).map_or(Ok(None), |lost| reported(FileReason::MetadataDropped, &lost))
+        }
         Ok(_) => reported(FileReason::Different, "the contents differ"),
         Err(TransferError::Changed { .. } | TransferError::NotFound { .. }) => {
             reported(FileReason::Changing, "it changed during the comparison")
@@ -168,19 +175,50 @@ enum Contents {
     Link(String),
 }
 
+/// A file or link as it was read.
+struct Read {
+    contents: Contents,
+    /// `None` for a link.
+    mode: Option<u32>,
+    /// `None` in a tree that keeps no attributes, such as a folder.
+    attributes: Option<Attributes>,
+}
+
+impl Read {
+    /// Says what `copy`, which has the same contents, does not have as this file has it.
+    fn lost_in(&self, copy: &Self) -> Option<String> {
+        let is_mode_stated = self.attributes.as_ref().is_none_or(|attributes| attributes.has_mode.0 == Some(true));
+        let modes = self.mode.zip(copy.mode).filter(|(own, other)| is_mode_stated && (own ^ other) & KEPT_MODE != 0);
+        let mode = modes.map(|(own, other)| format!("its mode is {own:o} at the source, and {other:o} at the target"));
+        let attributes = self.attributes.as_ref().zip(copy.attributes.as_ref()).filter(|_| self.mode.is_some());
+        let names = attributes.map(|(own, other)| own.differences(other)).filter(|names| !names.is_empty());
+        let lost: Vec<_> =
+            mode.into_iter().chain(names.map(|names| format!("it differs in {}", names.join(", ")))).collect();
+        (!lost.is_empty()).then(|| lost.join("; "))
+    }
+}
+
 impl Tree<'_> {
-    /// Reads an entry, and returns its digest, or its target if it is a link.
-    async fn contents(&self, row: &Listed) -> Result<Contents, TransferError> {
-        if let Entry::Symlink { target } = &row.entry {
-            return Ok(Contents::Link(target.clone()));
-        }
-        // A store lists a link as a file, so an object that is small enough to be one is read together with its type.
-        if self.backend.source_detail() == Detail::Tags && (1..=MAX_TARGET_BYTES as u64).contains(&row.size()) {
-            return Ok(match self.backend.read_listed(&row.path, &row.tag, row.size()).await? {
-                (Entry::Symlink { target }, ..) => Contents::Link(target),
-                (_, _, data) => Contents::File(Digest::of(&data)),
-            });
-        }
-        read_digest(self.backend, &row.path, &row.tag, row.size()).await.map(Contents::File)
+    /// Reads an entry: its digest, or its target if it is a link, and its metadata.
+    async fn read(&self, row: &Listed) -> Result<Read, TransferError> {
+        let (path, size) = (&row.path, row.size());
+        let (entry, attributes, digest) = match self.backend.source_detail() {
+            // A store lists a link as a file, and lists no modes.
+            Detail::Tags if size <= READ_AT_ONCE_BYTES => {
+                let (entry, attributes, data) = self.backend.read_listed(path, &row.tag, size).await?;
+                (entry, Some(attributes), Some(Digest::of(&data)))
+            }
+            Detail::Tags => {
+                (self.backend.describe(path).await?.entry, Some(self.backend.attributes(path).await?), None)
+            }
+            _ => (row.entry.clone(), None, None),
+        };
+        let mode = if let Entry::File(file) = &entry { Some(file.mode) } else { None };
+        let contents = match (entry, digest) {
+            (Entry::Symlink { target }, _) => Contents::Link(target),
+            (_, Some(digest)) => Contents::File(digest),
+            (_, None) => Contents::File(read_digest(self.backend, path, &row.tag, size).await?),
+        };
+        Ok(Read { contents, mode, attributes })
     }
 }

@@ -4,6 +4,7 @@ mod cursor;
 mod encoding;
 mod hash_index;
 pub(crate) mod kept;
+mod links;
 pub(crate) mod partial;
 pub(crate) mod raw;
 mod reported;
@@ -17,6 +18,7 @@ use std::pin::pin;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
+pub(crate) use fluvial_base::file_report::without_data::EMPTY_SHADOWED;
 use fluvial_base::file_report::{FileReason, ReportedFile};
 use fluvial_base::manifest::{BuildError, Built, DIRECTORY_MODE, Digest, Entry, RelativePath, Totals, TreeBuilder};
 use fluvial_base::poison::Locked as _;
@@ -34,7 +36,6 @@ use crate::backend::{Detail, Found, LISTING_QUEUE, Reader, Tag, raw_keys};
 use crate::{BlockStore, Location, TransferError};
 
 const SHADOWED: &str = "a directory has the same name";
-pub(crate) const EMPTY_SHADOWED: &str = "a directory has the same name as this empty object";
 const SUMS: &str = "SELECT COALESCE(SUM(kind <> 1), 0) AS files, COALESCE(SUM(kind = 1), 0) AS dirs,
                     COALESCE(SUM(size), 0) AS bytes FROM entries";
 

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use self::grouping::Causes;
 pub use self::grouping::ReportedCause;
-pub use self::row::{FileReason, ReportedFile};
+pub use self::row::{FileReason, ReportedFile, without_data};
 use crate::manifest::text::{TextWriter, pieces};
 use crate::manifest::{BlockHash, BuildError, ReadError, Root, short_hash};
 use crate::text::number;
@@ -31,6 +31,9 @@ pub struct Summary {
     pub failed: u64,
     /// The number of entries that a dataset cannot hold, or that vanished from the source.
     pub left_out: u64,
+    /// Those of `leftOut` that hold no data, such as fifos and sockets.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub without_data: u64,
     /// The number of rows for each reason.
     pub reasons: BTreeMap<String, u64>,
     /// The first few files that failed or, if none failed, the first few that were left out.
@@ -46,7 +49,16 @@ pub struct Summary {
     pub unsupported_hash: String,
 }
 
+const fn is_zero(count: &u64) -> bool {
+    *count == 0
+}
+
 impl Summary {
+    /// The number of entries that were left out although the source has data in them.
+    pub fn data_left_out(&self) -> u64 {
+        self.left_out.saturating_sub(self.without_data + self.count(FileReason::Vanished))
+    }
+
     /// The number of rows with this reason.
     pub fn count(&self, reason: FileReason) -> u64 {
         self.reasons.get(&format!("{reason:?}")).copied().unwrap_or(0)
@@ -124,6 +136,7 @@ impl Summary {
         }
         self.failed += u64::from(file.reason.is_failure());
         self.left_out += u64::from(file.reason.is_left_out());
+        self.without_data += u64::from(file.is_without_data());
         let is_example = if self.failed > 0 { file.reason.is_failure() } else { file.reason.is_left_out() };
         if is_example && self.examples.len() < EXAMPLES {
             let mut example = format!("{:?} ({})", file.path, file.message);
@@ -180,6 +193,23 @@ mod tests {
     use std::convert::Infallible;
 
     use super::*;
+
+    // Promise: accounts/left-out
+    #[test]
+    fn only_entries_with_data_count_as_data_left_out() {
+        for (reason, message, count) in [
+            (FileReason::Unsupported, without_data::FIFO, 0),
+            (FileReason::Unsupported, without_data::SOCKET, 0),
+            (FileReason::Unsupported, "its name is not UTF-8", 1),
+            (FileReason::Vanished, "", 0),
+            (FileReason::Busy, "", 1),
+            (FileReason::MetadataDropped, "", 0),
+        ] {
+            let row = Ok::<_, Infallible>(ReportedFile::new("a", reason, message));
+            let summary = write([row].into_iter(), |_, _| Ok(())).unwrap().unwrap();
+            assert_eq!(summary.data_left_out(), count, "{reason:?} {message}");
+        }
+    }
 
     #[test]
     fn rows_of_any_length_and_text_read_back_and_failures_are_named_first() {

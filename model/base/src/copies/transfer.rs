@@ -99,6 +99,9 @@ pub struct Changes {
     /// The tables to which nothing is written, because they have a commit that Fluvial did not write.
     #[serde(skip_serializing_if = "is_zero")]
     pub stopped_tables: u64,
+    /// The files that changed at the source after the pass had listed them.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub changed_meanwhile: u64,
 }
 
 const fn is_zero(count: &u64) -> bool {

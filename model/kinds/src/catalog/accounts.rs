@@ -24,8 +24,8 @@ table! {
         storage: Text "The Storage that the copy is in." = &copy.storage;
         uri: Text "Its location." = redacted(&copy.uri);
         counted_at: Time "When the pass ended." = account.time;
-        is_equal: Integer "1 if the pass found no difference between the two ends, no later pass has stopped at changes, and the \
-            copy is still `Ready`."
+        is_equal: Integer "1 if the pass found no difference between the two ends, `is_behind` is 0, and the copy is still \
+            `Ready`."
             = copy.state == CopyState::Ready && !account.is_outdated && account.counts.is_equal();
         at_source: Integer "The source's entries: `equal`, `copied`, `left_out` and `failed`." = account.counts.source;
         at_target: Integer "The target's entries: `equal`, `copied`, `outdated`, `excluded`, `foreign_entries` and \
@@ -42,6 +42,8 @@ table! {
             = account.counts.outdated;
         extra_directories: Integer "The empty directories that only the target has." = account.counts.extra_directories;
         lost_attributes: Integer "The entries whose copies lack some attributes." = account.counts.lost_attributes;
+        is_behind: Integer "1 if the source changed during the pass, or a later pass has stopped at changes."
+            = account.is_outdated;
     }
 }
 

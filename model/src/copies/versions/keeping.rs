@@ -87,7 +87,7 @@ pub(crate) fn may_have_files_of(status: &DatasetStatus, copy: &DatasetCopy, vers
     // The roots that the copy had when earlier searches found files of `version` lacking.
     let searched_roots = copy.keeping.lacking.get(&version.root).map_or(&[][..], Vec::as_slice);
     let has_search_left = searched_roots.len() < COMPARISONS && !searched_roots.contains(&copy.root);
-    let can_copy_keep_files = !copy.keeping.fills_storage && copy.outage.is_none() && copy.claim.conflict.is_none();
+    let can_copy_keep_files = copy.outage.is_none() && copy.claim.conflict.is_none();
     let is_version_searchable = || !version.lacks_manifest && (version.digested || !is_held(status, version));
     status.version_of(&copy.root).is_some_and(has_grown)
         && !copy.has_files_of(version)
@@ -121,11 +121,6 @@ pub(crate) fn keeping_in(dataset: &Dataset, copy: &DatasetCopy, version: &Versio
     } else if dataset.has_source_in(copy) {
         format!(
             "the copy in {storage} is the dataset's source, whose writers set nothing aside: {}",
-            migration_advice()
-        )
-    } else if copy.keeping.fills_storage {
-        format!(
-            "the copy takes up all of Storage {storage}, which leaves no place for earlier files: {}",
             migration_advice()
         )
     } else if copy.kept.contains(root) || (copy.state == CopyState::Ready && copy.keeping.pass.is_none()) {

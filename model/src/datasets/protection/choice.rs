@@ -368,7 +368,7 @@ fn exclusion(state: &State<'_>, request: &Request, storage: &Storage) -> Option<
     }
     match state.mirror(name) {
         Some(copy) if copy.keeping.fills_storage => {
-            unfit("its copy takes up all of it, so it can keep no tagged version")
+            unfit("its copy takes up all of it, which leaves no place for a rule's records")
         }
         Some(copy) if let Some(Hold::Conflict(why)) = Hold::of(copy) => Some(Rejection::Unfit(why)),
         None if state.named_path(name).is_none() => {

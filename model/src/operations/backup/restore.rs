@@ -379,6 +379,7 @@ fn complete(
     } else {
         message += &file_summary.remark();
     }
+    status.operation.data_left_out = std::num::NonZeroU64::new(file_summary.data_left_out());
     status.operation.report = file_summary.non_empty();
     let (phase, reason) = if is_incomplete {
         (OperationPhase::Failed, Reason::Incomplete)

@@ -10,6 +10,7 @@ use crate::kinds::copyrule::FOR_RULE;
 use crate::kinds::dataset::CopyAccount;
 use crate::protocol::desired::MigrateWork;
 use crate::protocol::report::{MigrateReport, PassResult};
+use crate::text::count;
 
 /// Stores a pass's result in the statuses of the operation and its copy: the changes, the entry counts (`account`) and
 /// the report on files. Clears the notes of earlier passes.
@@ -39,6 +40,27 @@ pub(super) fn record(state: &mut State<'_>, work: &MigrateWork, report: &Migrate
     keep_with_copy(state, work, report);
     state.remarks(is_from_copy);
     count_entries_of_directories(state);
+    if let Some(result) = result {
+        note_doubts(state, result);
+    }
+}
+
+/// Whether the copy must count as behind, because the pass saw its source change. That does not apply to a rule, which
+/// lists the source again by itself and makes no further pass if the copy has that version.
+fn may_be_behind(state: &State<'_>, result: &PassResult) -> bool {
+    result.saw_source_change() && !state.inputs.operation.metadata.annotations.contains_key(FOR_RULE)
+}
+
+/// Notes what the account cannot show: that the source did not stand still, and that links lead out of the copy.
+fn note_doubts(state: &mut State<'_>, result: &PassResult) {
+    if may_be_behind(state, result) {
+        let advice = if state.inputs.operation.follows() { "" } else { "; run it again" };
+        state.note(format!("the source changed during the copy, so the copy may be behind{advice}"));
+    }
+    if let Some(links) = result.outer_links {
+        let links = count(links.get(), "link leads", "links lead");
+        state.note(format!("{links} out of the copy; to copy what links point to, use --follow-links"));
+    }
 }
 
 /// Makes the file report count every entry of a directory that only the target has. The report has a single row for
@@ -84,7 +106,7 @@ pub(super) fn keep_with_copy(state: &mut State<'_>, work: &MigrateWork, report: 
         rows_root: result.files.rows_root.clone(),
         source_rows_root: scan_report.map(|scan_report| scan_report.rows_root).unwrap_or_default(),
         inherited_losses: inherited_losses(state, work, result),
-        is_outdated: false,
+        is_outdated: may_be_behind(state, result),
         is_by_rule: state.inputs.operation.metadata.annotations.contains_key(FOR_RULE),
     };
     if let Some(copy) = state.home_of(work) {

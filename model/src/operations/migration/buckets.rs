@@ -70,19 +70,14 @@ pub(super) fn too_late_for_locks(spec: &DataMigrateSpec, dataset: &Dataset) -> O
     })
 }
 
-/// Warnings for a cutover whose sources have locks that the copy lacks.
+/// A sentence for each source of a cutover whose locks the copy lacks.
 pub(super) fn lost_locks(spec: &DataMigrateSpec, result: &PassResult) -> Vec<String> {
-    if spec.copy.keep_locks || spec.common.dry_run {
-        return Vec::new();
-    }
-    let locked = result.buckets.iter().filter(|(_, settings)| settings.object_lock == Some(true));
-    let warning = |uri| {
-        format!(
-            "{uri} has Object Lock, and this cutover has copied no retention dates or legal holds; between S3 stores, \
-             undo it and cut over with --keep-locks to keep them"
-        )
+    let locked =
+        result.buckets.iter().filter(|(_, settings)| settings.object_lock == Some(true) && !spec.copy.keep_locks);
+    let sentence = |uri| {
+        format!("{uri} has Object Lock, and the copy gets no retention dates or legal holds without --keep-locks")
     };
-    locked.map(|(uri, _)| warning(uri)).collect()
+    locked.map(|(uri, _)| sentence(uri)).collect()
 }
 
 /// Lists, as phrases for the user, the bucket features that an estimate has found at the sources and that will not be

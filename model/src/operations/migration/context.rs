@@ -1,6 +1,7 @@
 //! ③ The inputs, the working state and the plan that all modes of a DataMigrate share.
 
 use std::collections::BTreeMap;
+use std::num::NonZeroU64;
 
 use jiff::Timestamp;
 
@@ -149,6 +150,7 @@ impl<'a> State<'a> {
         let assignment = if let Next::Assign(cluster, work) = next { Some((cluster, *work)) } else { None };
         self.mark_pass(assignment.as_ref().map(|(_, work)| work));
         self.mark_first_sync(assignment.as_ref().map(|(_, work)| work));
+        self.status.operation.data_left_out = self.data_left_out();
         let before = self.inputs.dataset.and_then(|dataset| dataset.status.as_ref());
         Plan {
             serving: assignment.as_ref().and_then(|(executor, work)| serving(&self.inputs, work, executor)),
@@ -158,6 +160,19 @@ impl<'a> State<'a> {
             remove_finalizer: self.status.operation.phase.is_final(),
             status: self.status,
         }
+    }
+
+    /// How many entries with data the last pass of a sync or migration has left out; with several targets, the most at
+    /// any of them. A cutover has none, because it fails unless the user has accepted them.
+    fn data_left_out(&self) -> Option<NonZeroU64> {
+        let is_copy = matches!(self.action, MigrateAction::Copy | MigrateAction::Move | MigrateAction::Sync(_));
+        if !is_copy || self.inputs.operation.spec.common.dry_run {
+            return None;
+        }
+        // The pass and the scan may have reported the same entries, so their counts are not added.
+        let reports = self.status.operation.report.iter().chain(self.status.source_report.as_deref());
+        let of_targets = self.status.targets.iter().filter_map(|target| target.data_left_out);
+        reports.filter_map(|report| NonZeroU64::new(report.data_left_out())).chain(of_targets).max()
     }
 
     /// Marks the copy that `work` updates as being written by this operation, and clears that mark from all other

@@ -139,6 +139,7 @@ impl Round<'_> {
             target.phase = part_status.phase;
             target.reason = part_status.reason;
             target.progress = part_status.progress;
+            target.data_left_out = part_status.data_left_out;
             target.changes = status.changes;
             target.root = status.root;
             target.plan = status.plan.or(target.plan.take());

@@ -4,6 +4,7 @@ use super::buckets;
 use super::context::State;
 use super::rules::{self, DELETE_FOREIGN};
 use crate::display::first_paths;
+use crate::kinds::datamigrate::DryRunRefusal;
 use crate::kinds::{MigrateAction, MigrateMode};
 use crate::protocol::desired::MigrateWork;
 use crate::protocol::report::PassResult;
@@ -11,12 +12,11 @@ use crate::reason::Reason;
 use crate::transfer::Changes;
 
 /// Stores the tables that a pass has found in the operation's status. For a cutover that has not switched yet, also
-/// adds warnings about locks and about files that refer to the old location.
+/// stores what needs the old source: as a refusal or, if the user has accepted it with `allowLeftOut`, as warnings.
 pub(super) fn record(state: &mut State<'_>, work: &MigrateWork, result: &PassResult) {
     if let Some(tables) = &result.tables {
         state.status.tables.clone_from(tables);
     }
-    let spec = &state.inputs.operation.spec;
     let MigrateAction::Cutover(options) = state.action else { return };
     if work.writes_tables() {
         return;
@@ -24,30 +24,52 @@ pub(super) fn record(state: &mut State<'_>, work: &MigrateWork, result: &PassRes
     if let Some(agent_warnings) = &result.warnings {
         state.status.warnings.clone_from(agent_warnings);
     }
-    let mut new_warnings = buckets::lost_locks(spec, result);
-    if !options.relocate_tables {
-        new_warnings.extend(iceberg_warning(state, work, result));
-        new_warnings.extend(
-            rules::table_problems(state)
-                .map(|problems| format!("these tables may still need the old place: {problems}")),
-        );
+    let (reasons, needs): (Vec<_>, Vec<_>) = needs_old_source(state, work, result).into_iter().unzip();
+    if !options.allow_left_out {
+        // Only some passes read the tables and the bucket's settings, so what one of them has found is remembered.
+        if let Some(reason) = reasons.into_iter().next() {
+            let message = format!("{}; to switch all the same, use --allow-left-out", needs.join("; "));
+            state.status.passes.needs_old_source = Some(DryRunRefusal { reason, message });
+        }
+        return;
     }
-    if options.allow_left_out && result.changes.foreign_in_tables > 0 {
+    let mut new_warnings = needs;
+    if result.changes.foreign_in_tables > 0 {
         new_warnings.push(foreign_files(&result.changes, &result.foreign_in_tables));
     }
     new_warnings.retain(|warning| !state.status.warnings.contains(warning));
     state.status.warnings.extend(new_warnings);
 }
 
-/// A warning that names the Iceberg tables which still point at the old location. There is none if the bucket keeps its
+/// What would break or be lost without the old source, each with the option that carries it over.
+fn needs_old_source(state: &State<'_>, work: &MigrateWork, result: &PassResult) -> Vec<(Reason, String)> {
+    let mut tables = Vec::new();
+    if !state.action.cutover().relocate_tables {
+        tables.extend(unrelocated_iceberg(state, work, result));
+        tables.extend(
+            rules::table_problems(state).map(|problems| format!("these tables still need the old place: {problems}")),
+        );
+    }
+    tables.extend(result.names_old_place.iter().cloned());
+    let locks = buckets::lost_locks(&state.inputs.operation.spec, result);
+    let tables = tables.into_iter().map(|what| (Reason::NotRelocated, what));
+    tables.chain(locks.into_iter().map(|what| (Reason::LeftOut, what))).collect()
+}
+
+/// Why a cutover must not switch, if a pass has found tables or locks that need the old source.
+pub(super) fn old_source_refusal(state: &State<'_>) -> Option<(Reason, String)> {
+    state.status.passes.needs_old_source.clone().map(|refusal| (refusal.reason, refusal.message))
+}
+
+/// A sentence that names the Iceberg tables which still point at the old location. There is none if the bucket keeps its
 /// name and keys at the new provider, because the tables' paths then stay valid.
-fn iceberg_warning(state: &State<'_>, work: &MigrateWork, result: &PassResult) -> Option<String> {
+fn unrelocated_iceberg(state: &State<'_>, work: &MigrateWork, result: &PassResult) -> Option<String> {
     let keeps_paths = state.inputs.dataset.is_some_and(|dataset| dataset.cutover().is_none())
         && matches!(&work.sources[..], [only] if only.path.is_empty() && only.uri == work.target.uri);
     (!keeps_paths && !result.iceberg_tables.is_empty()).then(|| {
         format!(
-            "the Iceberg tables in {} name their files by absolute paths, so they still read and write the old place: before \
-             you delete it, run this cutover again with --relocate-tables",
+            "the Iceberg tables in {} name their files by absolute paths, so they still read and write the old place \
+             unless you cut over with --relocate-tables",
             first_paths(&result.iceberg_tables)
         )
     })

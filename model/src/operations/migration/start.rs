@@ -261,7 +261,8 @@ fn finish_dry_run(
     let refusal = refusal
         .or_else(|| estimate.and_then(|changes| readers::refusal(state, &changes, &[])))
         .or_else(|| rules::table_refusal(state))
-        .or_else(|| rules::left_out_refusal(state));
+        .or_else(|| rules::left_out_refusal(state))
+        .or_else(|| readers::old_source_refusal(state));
     let mut message = "planned only: nothing was copied".to_owned();
     if let Some(why) = &state.status.passes.source_problem {
         message += &format!("; the files could not be listed: {why}");
@@ -371,7 +372,7 @@ pub(super) fn work(state: &State<'_>, request: &Request<'_>, route: &Route) -> M
     let is_check = request.task == Task::Check;
     let relocation = if is_check { None } else { relocation_step(state) };
     // The passes of a cutover that look for problems with tables also look for locks that it would leave behind.
-    let warns_of_locks = relocation.is_some() && !operation.spec.copy.keep_locks;
+    let looks_for_locks = relocation.is_some() && !operation.spec.copy.keep_locks;
     let pass = Pass {
         number: state.status.passes.ended + 1,
         task: request.task.clone(),
@@ -404,7 +405,7 @@ pub(super) fn work(state: &State<'_>, request: &Request<'_>, route: &Route) -> M
         imports_kept: false,
         comparison: None,
         compared_versions: None,
-        describes_buckets: (operation.spec.common.dry_run || warns_of_locks) && reads_own_sources,
+        describes_buckets: (operation.spec.common.dry_run || looks_for_locks) && reads_own_sources,
         samples: false,
         // If a cutover gives up, its last pass shows which files keep changing.
         names_changes: matches!(request.task, Task::Mirror { .. })

@@ -103,7 +103,7 @@ pub(super) fn ended(state: &mut State<'_>, work: &MigrateWork, report: &MigrateR
 pub(super) fn record_displaced(state: &mut State<'_>, work: &MigrateWork, report: &MigrateReport) {
     for Displaced { run, root, totals } in report.result.iter().flat_map(|result| &result.set_aside.displaced) {
         let Some((seconds, copy)) = keep_seconds(state).zip(state.home_of(work)) else { return };
-        let totals = Totals { files: totals.files, directories: totals.directories, bytes: totals.bytes };
+        let totals = Totals { files: totals.files, directories: totals.dirs, bytes: totals.bytes };
         let manifest = Version { root: root.to_string(), totals, digested: true };
         kept::add(&mut copy.kept, &manifest.root);
         copy.keeping.displacing_runs = copy.keeping.displacing_runs.max(Some(*run));

@@ -2,11 +2,16 @@
 //! source.
 
 use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
 use std::os::unix::net::UnixListener;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
-use fluvial_tests::federation::{Api, Up};
+use fluvial_tests::federation::{Api, DEADLINE, Up};
+use fluvial_tests::servers::memory_s3::{MemoryS3, Verdict};
 use fluvial_tests::servers::minio::Minio;
 use fluvial_tests::steps::s3_options;
+use fluvial_tests::wait::wait_for;
 use serde_json::json;
 
 use super::{run, small_dataset};
@@ -152,4 +157,64 @@ fn an_undo_notices_changes_that_no_version_shows() {
     assert!(std::process::Command::new("mkfifo").arg(copy.join("pipe")).status().unwrap().success());
     run(api, "cutover d --undo", 1, "at least one entry was added that no version can hold");
     run(api, "cutover d --undo --abandon-changes", 0, "could not be counted");
+}
+
+// Promise: accounts/changed-source
+#[test]
+fn a_pass_that_saw_its_source_change_says_so_until_the_next_one() {
+    let [is_read, is_changed] = [(); 2].map(|()| Arc::new(AtomicBool::new(false)));
+    let gate = (is_read.clone(), is_changed.clone());
+    let store = MemoryS3::start_with_gate(move |request| {
+        let is_held = request.method == "GET" && request.uri.path() == "/old/a" && !gate.1.load(Ordering::SeqCst);
+        gate.0.fetch_or(is_held, Ordering::SeqCst);
+        if is_held { Verdict::Hold } else { Verdict::Pass }
+    });
+    store.put_object("old", "a", b"listed");
+    let up = Up::start(1, &["a"]);
+    let api = &up.api;
+    api.path_storage("disk", "a", &up.folder().join("disk"));
+    let options = MemoryS3::options(&store.endpoint()).join(" ");
+    run(api, &format!("dataset create d --source s3://old {options} --wait"), 0, "");
+    run(api, "sync d --to disk --name first", 0, "");
+    wait_for(DEADLINE, "the read", || is_read.load(Ordering::SeqCst).then_some(()).ok_or("it has not begun"));
+    store.put_object("old", "a", b"written since");
+    is_changed.store(true, Ordering::SeqCst);
+
+    let said = run(api, "op wait first", 0, "the source changed during the copy");
+    assert!(!said.contains("up to date"), "{said}");
+    run(api, "status", 0, "behind the source");
+    run(api, "sync d --to disk --wait", 0, "is up to date.");
+    run(api, "status", 0, "up to date");
+}
+
+// Promise: inspections/compared-attributes
+#[test]
+fn a_comparison_counts_the_files_that_lack_their_mode_or_attributes() {
+    let up = Up::start(1, &["a"]);
+    let api = &up.api;
+    let minio = Minio::start();
+    minio.create_bucket("both");
+    for (name, headers, size) in [
+        ("plain", &[][..], 0),
+        ("encoded", &[("content-encoding", "gzip")], 1),
+        ("tagged", &[("x-amz-tagging", "team=a")], 1),
+        ("large", &[("x-amz-meta-owner", "ann")], 2 << 20),
+    ] {
+        minio.put_with(&format!("both/old/{name}"), headers, &vec![1; size]);
+        minio.put_with(&format!("both/new/{name}"), &[], &vec![1; size]);
+    }
+    let line = format!("verify s3://both/old s3://both/new {}", s3_options(&minio).join(" "));
+    let said = run(api, &line, 0, "4 equal, 0 different, 0 missing, 3 without some metadata");
+    for named in ["encoded: it differs in content-encoding", "tagged: it differs in tags", "in user metadata"] {
+        assert!(said.contains(named), "{said}");
+    }
+
+    let [private, open] = [("private", 0o600), ("open", 0o777)].map(|(name, mode)| {
+        let folder = up.folder().join(name);
+        fs::create_dir(&folder).unwrap();
+        fs::write(folder.join("key"), "key").unwrap();
+        fs::set_permissions(folder.join("key"), fs::Permissions::from_mode(mode)).unwrap();
+        folder.display().to_string()
+    });
+    run(api, &format!("verify {private} {open}"), 0, "its mode is 600 at the source, and 777 at the target");
 }

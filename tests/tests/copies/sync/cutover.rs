@@ -123,9 +123,12 @@ fn what_cannot_move_needs_consent() {
     fs::create_dir(up.folder().join("one/d/_catalog")).unwrap();
     run(api, "cutover d --to two --path /", 1, "reserved at the top of a Storage (\"_catalog\")");
     fs::remove_dir(up.folder().join("one/d/_catalog")).unwrap();
-    let said =
-        run(api, "cutover d --to two", 0, "still need the old place: \"clone\" (its Delta log has the absolute path");
-    assert!(said.contains("the Iceberg tables in \"t\""), "{said}");
+    let plan = api.fluvial(&["cutover", "d", "--to", "two", "--dry-run"]).unwrap_or_else(|said| said);
+    assert!(plan.contains("the real run would stop: the Iceberg tables in \"t\""), "{plan}");
+    for (line, code) in [("cutover d --to two", 1), ("cutover d --to two --allow-left-out", 0)] {
+        let said = run(api, line, code, "still need the old place: \"clone\" (its Delta log has the absolute path");
+        assert!(said.contains("the Iceberg tables in \"t\""), "{said}");
+    }
 }
 
 // Promise: sync/read-source

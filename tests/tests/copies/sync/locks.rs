@@ -78,7 +78,8 @@ fn locks_and_classes_are_kept_once_the_copy_is_verified() {
     // cutting over again does set the locks.
     run(api, "cutover d --undo", 0, "");
     old.put_with("old/d/late", &compliance, b"late");
-    run(api, "cutover d --to locked", 0, "warning: s3://old/d has Object Lock");
+    run(api, "cutover d --to locked", 1, "as before, because s3://old/d has Object Lock");
+    run(api, "cutover d --to locked --allow-left-out", 0, "warning: s3://old/d has Object Lock");
     run(api, "cutover d --to locked --keep-locks", 1, "run `fluvial cutover d --undo`");
     assert_eq!(shown(&new, &copied("late"))[0], "");
     run(api, "cutover d --undo", 0, "");

@@ -17,11 +17,13 @@ use tokio::time::Instant;
 use super::outcome::{self, Outcome};
 use super::progress::{CommonStatus, Progress};
 use super::{logs, report};
-use crate::args::{Namespace, duration};
+use crate::args::{Namespace, duration, namespace_flag};
 use crate::client::{self, JSON};
 use crate::kinds::in_path;
+use crate::left_out::LeftOut;
 use crate::objects;
 use crate::output::{self, Line};
+use crate::reboot::Reboot;
 use crate::scans::scan_problem;
 use crate::wait::{self, Check};
 
@@ -63,9 +65,16 @@ pub(crate) struct ScheduleArgs {
     /// The time zone of --schedule, such as Europe/Berlin. Default: UTC.
     #[arg(long, value_name = "ZONE", requires = "schedule")]
     time_zone: Option<String>,
+    #[command(flatten)]
+    pub(crate) reboot: Reboot,
 }
 
 impl ScheduleArgs {
+    /// What the user has said about reboots, if there is a schedule.
+    pub(crate) fn lasting_work(&self) -> Option<Reboot> {
+        self.is_set().then_some(self.reboot)
+    }
+
     pub(crate) const fn is_set(&self) -> bool {
         self.schedule.is_some()
     }
@@ -198,7 +207,8 @@ pub(crate) async fn wait(
     wait_since(client, named, timeout, form, None).await
 }
 
-/// Waits for an operation while showing its progress, prints its result in `form`, and fails unless it completed.
+/// Waits for an operation while showing its progress, prints its result in `form`, and fails unless it completed
+/// without leaving out data.
 ///
 /// Ctrl-C stops the wait, but not the operation. `created_at` is when this command created the operation, if it did;
 /// the result then states the time since.
@@ -234,8 +244,11 @@ async fn wait_since(
     }
     match complete(name, &common_status(&operation["status"])?) {
         Err(error) if is_process => bail!("{error}; see its output: `fluvial op logs {name} -n {namespace}`"),
-        outcome => outcome,
+        outcome => outcome?,
     }
+    let Some(entries) = operation["status"]["dataLeftOut"].as_u64() else { return Ok(()) };
+    let flag = namespace_flag(namespace, client.default_namespace());
+    bail!(LeftOut { entries, listed_by: format!("fluvial op report {name}{flag}") })
 }
 
 /// Prints the result of an operation. For a sync to several targets, prints one result for each target.

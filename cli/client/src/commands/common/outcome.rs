@@ -88,8 +88,9 @@ impl Outcome {
         let is_repeated_sync = self.is_sync() && self.status.changes.is_some_and(|changes| changes.previous_files > 0);
         let line_limit = if is_repeated_sync { REPEAT_LINES } else { FIRST_LINES };
         // Reserve one line for the command that lists all entries and, after a failure, one for the error.
-        let room_for_causes = line_limit
-            .saturating_sub(other_line_count + lines.len() + notes.len() + 1 + usize::from(!self.is_success()));
+        let has_error = !self.is_success() || self.status.operation.data_left_out.is_some();
+        let room_for_causes =
+            line_limit.saturating_sub(other_line_count + lines.len() + notes.len() + 1 + usize::from(has_error));
         let reports = self.reports();
         let (causes, names_every_file) =
             causes(&reports, if output::is_verbose() { usize::MAX } else { room_for_causes.max(1) });

@@ -14,6 +14,7 @@ use crate::commands::common::operation;
 use crate::commands::data::dataset::recover;
 use crate::commands::migrate;
 use crate::kinds::in_path;
+use crate::left_out::Consent;
 use crate::location::is_location;
 use crate::{client, output};
 
@@ -35,7 +36,7 @@ pub struct Backup {
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
-    schedule: operation::ScheduleArgs,
+    pub(crate) schedule: operation::ScheduleArgs,
     #[command(flatten)]
     start: operation::StartArgs,
 }
@@ -84,7 +85,9 @@ pub struct Restore {
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
-    schedule: operation::ScheduleArgs,
+    pub(crate) left_out: Consent,
+    #[command(flatten)]
+    pub(crate) schedule: operation::ScheduleArgs,
     #[command(flatten)]
     start: operation::StartArgs,
 }

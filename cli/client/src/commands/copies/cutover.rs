@@ -46,8 +46,8 @@ pub struct Cutover {
     /// sizes, times and ETags do not show.
     #[arg(long, conflicts_with = "undo")]
     read_source: bool,
-    /// Switch although the source has entries that the dataset cannot hold, such as an object `a` beside `a/b`, or tables that
-    /// cannot be relocated. With --source-lost: switch without the files that are lost in the copy.
+    /// Switch although the source has entries that the dataset cannot hold, such as an object `a` beside `a/b`, or tables or
+    /// object locks that need the old source. With --source-lost: switch without the files that are lost in the copy.
     #[arg(long, conflicts_with_all = ["undo", "cluster", "cloud"])]
     allow_left_out: bool,
     /// Write new metadata for Iceberg tables, so that they read and write their new place, and name the files to register.

@@ -21,16 +21,18 @@ use http::Method;
 use kube::Client;
 use serde_json::{Value, json};
 
-use crate::args::{Namespace, duration};
+use crate::args::{Namespace, duration, namespace_flag};
 use crate::client::{self, JSON, MERGE_PATCH};
 use crate::commands::common::operation::DAY;
 use crate::commands::common::places::{self, AccessArgs, FilterArgs};
 use crate::commands::common::progress::Progress;
 use crate::commands::migrate;
 use crate::kinds::in_path;
+use crate::left_out::{Consent, LeftOut};
 use crate::location::is_location;
 use crate::objects;
 use crate::output::{self, Line};
+use crate::reboot::Reboot;
 use crate::scans::scan_problem;
 use crate::wait::{self, Check, WaitReason, interruptible};
 
@@ -95,6 +97,10 @@ pub struct Arguments {
     /// How long to wait; the rule stays afterwards. Default: 24h.
     #[arg(long, value_parser = duration)]
     timeout: Option<Duration>,
+    #[command(flatten)]
+    pub(crate) left_out: Consent,
+    #[command(flatten)]
+    pub(crate) reboot: Reboot,
     #[command(flatten)]
     namespace: Namespace,
     #[arg(short, long, value_enum, default_value_t)]
@@ -202,10 +208,32 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
         if arguments.has_locations() && outcome != "created" {
             eprintln!("note: files that were copied earlier have not been read again; `fluvial verify` checks them");
         }
-        Ok(())
     } else {
-        output::value(&met_rule.to_value()?, arguments.output)
+        output::value(&met_rule.to_value()?, arguments.output)?;
     }
+    Box::pin(require_all_data(client, &met_rule)).await
+}
+
+/// Fails with [`LeftOut`] if a source of the rule has data that is in no version, and therefore not protected.
+async fn require_all_data(client: &Client, rule: &CopyRule) -> Result<()> {
+    let namespace = &rule.metadata.namespace;
+    let choice = &rule.spec.datasets;
+    let mut datasets = Vec::new();
+    for name in &choice.names {
+        datasets.extend(objects::get::<Dataset>(client, namespace, name).await?);
+    }
+    if let Some(selector) = &choice.selector {
+        let all = objects::list::<Dataset>(client, namespace).await?;
+        datasets.extend(all.into_iter().filter(|dataset| selector.matches(&dataset.metadata.labels)));
+    }
+    for dataset in datasets {
+        let report = dataset.status.and_then(|status| status.report);
+        if let Some(entries @ 1..) = report.map(|report| report.data_left_out()) {
+            let flag = namespace_flag(namespace, client.default_namespace());
+            bail!(LeftOut { entries, listed_by: format!("fluvial dataset report {}{flag}", dataset.metadata.name) });
+        }
+    }
+    Ok(())
 }
 
 /// Creates or changes a rule for folders and URIs, which the hub resolves to datasets and Storages.

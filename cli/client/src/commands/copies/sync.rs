@@ -19,20 +19,21 @@ use crate::commands::common::operation::{ScheduleArgs, StartArgs};
 use crate::commands::common::places::{self, AccessArgs, FilterArgs};
 use crate::commands::migrate::{self, CopyArgs};
 use crate::kinds::in_path;
+use crate::left_out::Consent;
 use crate::location::is_location;
 
 /// The headings of `sync --help`, each with the space-separated ids of its options. The first group has the everyday
 /// options.
 const HEADINGS: [(&str, &str); 6] = [
     ("Options", "to dry_run no_delete follow exclude include wait path cluster keep_owners namespace"),
-    ("Which files of a folder or URI", "exclude_from include_from follow_links"),
+    ("Which files of a folder or URI", "exclude_from include_from follow_links allow_left_out"),
     ("Keys and servers of a URI", "profile endpoint_url no_sign_request options secret_options"),
     ("Removing and replacing files", "keep max_delete allow_empty keep_foreign delete_foreign delete_before take_over"),
     (
         "Speed, cost and verification",
         "bwlimit server_side through parallelism max_cost storage_class keep_locks restore_archived verify allow_stale",
     ),
-    ("The operation", "interval schedule time_zone name priority timeout output"),
+    ("The operation", "interval schedule time_zone until_reboot name priority timeout output"),
 ];
 
 /// Gives an option of `sync` its heading and its position in `--help`, as `HEADINGS` lists them.
@@ -114,11 +115,13 @@ pub struct Sync {
     #[arg(long, conflicts_with = "follow")]
     allow_stale: bool,
     #[command(flatten)]
+    pub(crate) left_out: Consent,
+    #[command(flatten)]
     mirror: MirrorArgs,
     #[command(flatten)]
     copy: CopyArgs,
     #[command(flatten)]
-    schedule: ScheduleArgs,
+    pub(crate) schedule: ScheduleArgs,
     #[command(flatten)]
     start: StartArgs,
 }

@@ -64,7 +64,7 @@ pub struct Verify {
     #[command(flatten)]
     access: AccessArgs,
     #[command(flatten)]
-    schedule: ScheduleArgs,
+    pub(crate) schedule: ScheduleArgs,
     #[command(flatten)]
     start: StartArgs,
 }
@@ -216,8 +216,9 @@ async fn print_comparison(client: &Client, comparison: &Comparison) -> Result<()
         let is_grouped = |reason: &str| grouped.is_some() && FileReason::named(reason) == Some(FileReason::Unsupported);
         report::print_lines(client, path, |reason| !is_grouped(reason)).await?;
     }
-    let has_every_file = comparison.account().lacking() == 0;
-    output::say(&[Line::new(if has_every_file { Tone::Good } else { Tone::Plain }, comparison_summary(comparison))])?;
+    let account = comparison.account();
+    let has_everything = account.lacking() + account.lost_attributes == 0;
+    output::say(&[Line::new(if has_everything { Tone::Good } else { Tone::Plain }, comparison_summary(comparison))])?;
     if let Some(grouped) = &grouped {
         let (cause_lines, _) = outcome::causes(&[grouped], usize::MAX);
         output::say(&cause_lines)?;
@@ -233,6 +234,7 @@ fn comparison_summary(Comparison { equal, report, .. }: &Comparison) -> String {
     let optional_counts = [
         (report.failed.saturating_sub(missing + different), "not compared"),
         (report.left_out, "left out"),
+        (report.count(FileReason::MetadataDropped), "without some metadata"),
         (report.count(FileReason::Foreign), "only at the target"),
     ];
     let [equal, different, missing] = [*equal, different, missing].map(output::number);

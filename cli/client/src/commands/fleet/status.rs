@@ -37,8 +37,10 @@ const COPIES: &str = "select c.namespace, c.dataset, \
     c.uri, c.state, c.current, c.verified_at, \
     (select min(a.is_equal) from copy_accounts a where a.namespace = c.namespace and a.dataset = c.dataset \
       and a.uri = c.uri) as is_equal, \
-    exists (select 1 from operations o where o.namespace = c.namespace and o.dataset = c.dataset and o.mode = 'sync' \
-      and o.target = c.storage and o.phase = 'Failed' and o.finished_at > c.verified_at) as has_failed_since \
+    (select max(a.is_behind) from copy_accounts a where a.namespace = c.namespace and a.dataset = c.dataset \
+      and a.uri = c.uri) as is_behind, \
+    exists (select 1 from syncs f where f.namespace = c.namespace and f.dataset = c.dataset and f.failures > 0 \
+      and instr(',' || f.uri || ',', ',' || c.uri || ',') > 0) as is_blocked \
     from (select namespace, dataset, storage, uri, state, current, verified_at from copies where kind in ('home', 'mirror') \
       order by state = 'Ready', current, verified_at desc limit 11) c \
     order by c.state = 'Ready', c.current, c.namespace, c.dataset, c.uri";

@@ -98,12 +98,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
         Consistency::Linearizable => "linearizable",
         Consistency::Stale => "stale",
     };
-    // Ask for PostgreSQL's semantics only on a terminal, so that scripts keep those of SQLite. An older hub ignores the
-    // parameter `rules`, and only warns if the two semantics give different results.
-    let path = format!("{QUERY}?compare=true{}", if is_terminal { "&rules=postgresql" } else { "" });
-    let response = client::open(&client, query_request(&path, &sql, form, consistency)).await?;
-    client::print_warnings(response.headers());
-    let answer = client::collect(QUERY, response).await?;
+    let answer = client::bytes(&client, query_request(&sql, form, consistency)).await?;
     match form {
         Form::Table => {
             let answer = serde_json::from_slice(&answer).context("reading the hub's response")?;
@@ -114,13 +109,14 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
     }
 }
 
-/// Runs one query and returns the raw response in the format `form`.
+/// Runs one of the program's own queries, which are written for SQLite's rules, and returns the raw response in the
+/// format `form`.
 pub(crate) async fn ask(client: &Client, sql: &str, form: Form, consistency: &str) -> Result<Vec<u8>> {
-    Ok(client::bytes(client, query_request(QUERY, sql, form, consistency)).await?)
+    Ok(client::bytes(client, query_request(&format!("/* sqlite */ {sql}"), form, consistency)).await?)
 }
 
 /// Builds the POST request that runs `sql` and asks for the result in the format `form`.
-fn query_request<'a>(path: &'a str, sql: &str, form: Form, consistency: &str) -> Call<'a> {
+fn query_request(sql: &str, form: Form, consistency: &str) -> Call<'static> {
     let format = match form {
         Form::Table => "table",
         Form::Json => "json",
@@ -128,7 +124,7 @@ fn query_request<'a>(path: &'a str, sql: &str, form: Form, consistency: &str) ->
         Form::Arrow => "arrow",
     };
     let body = json!({ "sql": sql, "format": format, "consistency": consistency }).to_string().into_bytes();
-    Call { method: Method::POST, path, content: Some((JSON, body)), accept: "*/*" }
+    Call { method: Method::POST, path: QUERY, content: Some((JSON, body)), accept: "*/*" }
 }
 
 /// Formats a query result as aligned text. `answer` has the form `{"columns": [{name, type}], "rows": [[…]]}`.

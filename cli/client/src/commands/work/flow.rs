@@ -18,6 +18,7 @@ use crate::commands::common::operation;
 use crate::commands::objects::apply;
 use crate::documents::{self, Loaded};
 use crate::kinds::in_path;
+use crate::left_out::Consent;
 use crate::{objects, output};
 
 #[derive(Debug, Subcommand)]
@@ -33,6 +34,8 @@ pub enum Command {
         /// Only plan each step.
         #[arg(long)]
         dry_run: bool,
+        #[command(flatten)]
+        left_out: Consent,
         #[command(flatten)]
         start: operation::StartArgs,
     },
@@ -52,6 +55,8 @@ pub enum Command {
         /// Wait until it ends; exit with 0 only if it succeeds.
         #[arg(long)]
         wait: bool,
+        #[command(flatten)]
+        left_out: Consent,
         /// How long to wait; the operation continues afterwards. Default: 24h.
         #[arg(long, value_parser = duration)]
         timeout: Option<Duration>,
@@ -62,7 +67,7 @@ pub enum Command {
 pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result<()> {
     let client = client::connect(kubeconfig).await?;
     match command {
-        Command::Run { file, parameters, dry_run, start } => {
+        Command::Run { file, parameters, dry_run, left_out, start } => {
             let FlowFile { mut flow, others } = read(&file)?;
             let namespace = in_path("namespace", namespace_of(&flow, &start.namespace, &client))?.to_owned();
             for (name, value) in parameters {
@@ -92,10 +97,11 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
                 flow.metadata.generate_name = format!("{}-", std::mem::take(&mut flow.metadata.name));
             }
             let operation::Made { name, stored: created } = operation::make(&client, &flow).await?;
-            operation::report_created(&client, (&DataFlow::INFO, &namespace, &name), &created, &start).await
+            let named = (&DataFlow::INFO, namespace.as_str(), name.as_str());
+            left_out.apply(operation::report_created(&client, named, &created, &start).await)
         }
         Command::Get { name, namespace, output } => show(&client, namespace.of(&client), &name, output).await,
-        Command::Retry { name, namespace, wait, timeout } => {
+        Command::Retry { name, namespace, wait, left_out, timeout } => {
             let namespace = namespace.of(&client);
             let flow = find(&client, namespace, &name).await?;
             // A higher attempt number makes the hub rerun the failed steps.
@@ -105,7 +111,8 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
             if !wait {
                 return output::print(&format!("retrying the failed steps of flow \"{name}\""));
             }
-            operation::wait(&client, (&DataFlow::INFO, namespace, &name), timeout, output::Form::Table).await
+            let named = (&DataFlow::INFO, namespace, name.as_str());
+            left_out.apply(operation::wait(&client, named, timeout, output::Form::Table).await)
         }
     }
 }

@@ -50,7 +50,7 @@ pub struct Arguments {
     #[arg(long, conflicts_with_all = ["wait", "name"])]
     dry_run: bool,
     #[command(flatten)]
-    schedule: operation::ScheduleArgs,
+    pub(crate) schedule: operation::ScheduleArgs,
     #[command(flatten)]
     start: operation::StartArgs,
 }

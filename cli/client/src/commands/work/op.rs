@@ -21,6 +21,7 @@ use crate::commands::common::{operation, outcome, report};
 use crate::commands::objects::get::{self, ObjectFilter};
 use crate::commands::objects::{delete, describe, edit};
 use crate::kinds::{Kind, Kinds};
+use crate::left_out::Consent;
 use crate::{objects, output};
 
 #[derive(Debug, Subcommand)]
@@ -50,6 +51,8 @@ pub enum Command {
     /// Wait until an operation ends; exit with 0 only if it succeeds.
     Wait {
         name: String,
+        #[command(flatten)]
+        left_out: Consent,
         #[command(flatten)]
         namespace: Namespace,
         /// How long to wait; the operation continues afterwards. Default: 24h.
@@ -136,10 +139,10 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
                 if terminating_object.is_some() { "is being deleted" } else { "deleted" }
             ))
         }
-        Command::Wait { name, namespace, timeout, output } => {
+        Command::Wait { name, left_out, namespace, timeout, output } => {
             let namespace = namespace.of(&client);
             let info = operation::find(&client, namespace, &name).await?;
-            operation::wait(&client, (info, namespace, &name), timeout, output).await
+            left_out.apply(operation::wait(&client, (info, namespace, &name), timeout, output).await)
         }
         Command::Report { name, namespace, output } => {
             report::print(&client, &reporters(&client, namespace.of(&client), &name).await?, output).await

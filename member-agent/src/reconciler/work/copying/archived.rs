@@ -54,6 +54,7 @@ fn combined(earlier: Changes, last: Changes) -> Changes {
         replaced_foreign: earlier.replaced_foreign + last.replaced_foreign,
         removed_foreign: earlier.removed_foreign + last.removed_foreign,
         taken_over: earlier.taken_over + last.taken_over,
+        changed_meanwhile: earlier.changed_meanwhile + last.changed_meanwhile,
         ..last
     }
 }

@@ -41,7 +41,15 @@ pub(crate) fn spellings(work: &MigrateWork) -> Option<OldPlace> {
     }))
 }
 
-/// Searches metadata files for the old location, within limits on files and bytes, and returns warnings for the user.
+/// The result of a search, in sentences for the user.
+pub(crate) struct Searched {
+    /// The directories that name the old location. They stop a cutover.
+    pub found: Vec<String>,
+    /// A warning about the files that were not searched.
+    pub unsearched: Option<String>,
+}
+
+/// Searches metadata files for the old location, within limits on files and bytes.
 ///
 /// `directories` has a sample of the metadata files of each directory, and `unlisted` counts the files outside those
 /// samples.
@@ -50,7 +58,7 @@ pub(crate) async fn search(
     mounts: &[OpenMount],
     directories: BTreeMap<RelativePath, Vec<Listed>>,
     unlisted: u64,
-) -> Result<Vec<String>, TransferError> {
+) -> Result<Searched, TransferError> {
     // `reasons` says why each directory gets a warning. Some files are known from their names to hold an absolute path,
     // so their directories need no search.
     let reason_from_name = |row: &Listed| Some(format!("{}: {:?}", absolute_by_name(&row.path)?, row.path.as_str()));
@@ -101,7 +109,7 @@ pub(crate) async fn search(
         !std::iter::successors(directory.parent(), RelativePath::parent)
             .any(|parent| warned_directories.contains(&parent))
     });
-    Ok(warnings(&reasons, &unsearched_directories, unlisted))
+    Ok(Searched { found: sentences(&reasons), unsearched: unsearched_warning(&unsearched_directories, unlisted) })
 }
 
 /// Searches one file for the old location. `None` if the file cannot be read.
@@ -128,29 +136,32 @@ pub(crate) fn listed<'a>(directories: impl IntoIterator<Item = &'a RelativePath>
     first_paths(&all.into_iter().map(shown).collect::<Vec<_>>())
 }
 
-/// Builds the warnings: one for each of the first `NAMED` directories in `named`, one for the rest of them, and one
-/// that counts the files that were not searched.
-fn warnings(named: &BTreeMap<&RelativePath, String>, unsearched: &[&RelativePath], unlisted: u64) -> Vec<String> {
+/// One sentence for each of the first `NAMED` directories in `named`, and one for the rest of them.
+fn sentences(named: &BTreeMap<&RelativePath, String>) -> Vec<String> {
     let line = |(directory, why): (&&RelativePath, &String)| {
         format!("{:?} may still need the old place ({why}), and Fluvial does not rewrite that", shown(directory))
     };
-    let mut warnings: Vec<_> = named.iter().take(NAMED).map(line).collect();
+    let mut sentences: Vec<_> = named.iter().take(NAMED).map(line).collect();
     if named.len() > NAMED {
-        warnings.push(format!("{} may still need the old place too", listed(named.keys().copied().skip(NAMED))));
+        sentences.push(format!("{} may still need the old place too", listed(named.keys().copied().skip(NAMED))));
     }
+    sentences
+}
+
+/// A warning that counts the files which were not searched, if there are any.
+fn unsearched_warning(unsearched: &[&RelativePath], unlisted: u64) -> Option<String> {
     let count = unsearched.len() as u64 + unlisted;
-    if count > 0 {
-        let among = if unsearched.is_empty() {
-            String::new()
-        } else {
-            format!(", such as in {}", listed(unsearched.iter().copied()))
-        };
-        warnings.push(format!(
+    let among = if unsearched.is_empty() {
+        String::new()
+    } else {
+        format!(", such as in {}", listed(unsearched.iter().copied()))
+    };
+    (count > 0).then(|| {
+        format!(
             "{count} metadata files were not searched for the old place{among}: they are compressed, unreadable, larger than {}, \
              or beyond the budget of {MAX_FILES} files and {}",
             human_bytes(MAX_FILE_BYTES),
             human_bytes(MAX_BYTES)
-        ));
-    }
-    warnings
+        )
+    })
 }

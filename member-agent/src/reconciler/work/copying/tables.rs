@@ -84,6 +84,8 @@ struct Processed {
 struct Findings {
     tables: Vec<RelocatedTable>,
     warnings: Vec<String>,
+    /// A sentence for each directory with other metadata that names the old location.
+    names_old_place: Vec<String>,
 }
 
 /// Builds a warning about Delta tables that date their commits by file times, since a copy to a bucket changes those
@@ -296,9 +298,11 @@ impl CopyTasks {
                 || (*phase == MigratePhase::Done && version.as_ref().map(|version| &version.root) != last_checked_root))
             && (result.has_metadata || !work.only_warns_of_tables())
         {
-            let Findings { tables, warnings } = self.process_tables(work, &result.foreign, secrets, cancel).await?;
+            let Findings { tables, warnings, names_old_place } =
+                self.process_tables(work, &result.foreign, secrets, cancel).await?;
             result.tables = Some(for_status(tables));
             result.warnings = Some(warnings);
+            result.names_old_place = names_old_place;
         }
         Ok(report)
     }
@@ -359,18 +363,25 @@ impl CopyTasks {
         };
         let processed: Vec<_> = stream::iter(logs).map(process).buffered(CONCURRENT_TABLES).try_collect().await?;
         let mut warnings = Vec::new();
-        // Other metadata is not rewritten, so warn of the files that still name the dataset's old location.
+        let mut names_old_place = Vec::new();
+        // Other metadata is not rewritten, so find the files that still name the dataset's old location.
         if !work.writes_tables()
             && let Some(old_spellings) = old_place::spellings(work)
         {
             let search =
                 cancel.run_until_cancelled(Box::pin(old_place::search(&old_spellings, &mounts, others, unlisted)));
-            warnings = search.await.ok_or(WorkError::Cancelled)??;
+            let searched = search.await.ok_or(WorkError::Cancelled)??;
+            names_old_place = searched.found;
+            warnings.extend(searched.unsearched);
         }
         if work.target.uri.is_object_store() {
             warnings.extend(times_warning(&processed));
         }
-        Ok(Findings { tables: processed.into_iter().flat_map(|processed| processed.tables).collect(), warnings })
+        Ok(Findings {
+            tables: processed.into_iter().flat_map(|processed| processed.tables).collect(),
+            warnings,
+            names_old_place,
+        })
     }
 
     /// Adds a row for each table to the file report at `earlier_root`, and uploads the result to the hub.

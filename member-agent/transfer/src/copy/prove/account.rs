@@ -87,7 +87,7 @@ pub(crate) fn finish(
     if !account.adds_up() {
         tracing::warn!(?account, "the account of a copy does not add up to its listings");
     }
-    Ok(CopyReport { account: Some(account), ..report })
+    Ok(CopyReport { account: Some(account), outer_links: pass.listing.outer_links()?, ..report })
 }
 
 /// Reports the files whose attributes the target dropped in earlier runs and passes, as recorded in the journal.

@@ -11,6 +11,7 @@
 use std::sync::Arc;
 
 use fluvial_base::causes::chain;
+use fluvial_base::file_report::without_data::MARKER_LEFT_OUT;
 use fluvial_base::file_report::{FileReason, ReportedFile};
 use fluvial_base::manifest::{Entry, RelativePath};
 use fluvial_base::own_names::RAW_KEYS;
@@ -29,8 +30,6 @@ use crate::records::listing::scope::MAX_CHANGES;
 use crate::records::listing::{Listed, PAGE, raw};
 
 const CONCURRENT_LOOKUPS: usize = 32;
-const MARKER_LEFT_OUT: &str = "this directory marker is not copied through a relay, with a version, with \
-                               owners, or beside sources that are not buckets";
 /// An SQL subquery for the planned removals of entries that Fluvial wrote.
 const OWN_REMOVALS: &str = "(SELECT key, path FROM removals WHERE key NOT IN (SELECT key FROM owners))";
 

@@ -114,6 +114,9 @@ async fn copy_entry(writer: &Arc<Writer>, mut row: Listed) -> Result<(), Transfe
             Err(error) => return leave_to_plan(pass, ahead, &row.path, error),
         }
     }
+    if matches!(outcome, Err(FileError::Changed)) && pass.job.source_root.is_none() && pass.job.mode != Mode::Check {
+        pass.tally().changed_meanwhile += 1;
+    }
     // A table's commit must be copied as it was listed, because a newer one may name files that this pass lacks.
     if matches!(outcome, Err(FileError::Changed))
         && pass.job.source_root.is_none()

@@ -65,6 +65,9 @@ impl ReportedCause {
                 format!(r"rename {them}, or exclude {them} with * in place of each \xNN")
             }
             FileReason::Unsupported => format!("exclude {them} to end this report"),
+            FileReason::MetadataDropped if self.message.starts_with("an equal object was taken over") => {
+                format!("--verify read-back writes {them} again")
+            }
             _ => String::new(),
         }
     }

@@ -89,6 +89,20 @@ impl FileReason {
     }
 }
 
+/// The messages of the `Unsupported` rows whose entries hold no data, so that a copy without them lacks nothing.
+pub mod without_data {
+    pub const FIFO: &str = "it is a fifo";
+    pub const SOCKET: &str = "it is a socket";
+    pub const DEVICE: &str = "it is a device";
+    /// A special file of an unknown kind, since an SFTP server need not say which kind it is.
+    pub const SPECIAL: &str = "it is not a file, a directory or a link";
+    pub const EMPTY_SHADOWED: &str = "a directory has the same name as this empty object";
+    pub const MARKER_LEFT_OUT: &str = "this directory marker is not copied through a relay, with a version, with \
+                                       owners, or beside sources that are not buckets";
+
+    pub(super) const ALL: [&str; 6] = [FIFO, SOCKET, DEVICE, SPECIAL, EMPTY_SHADOWED, MARKER_LEFT_OUT];
+}
+
 /// One row of a report.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReportedFile {
@@ -101,5 +115,10 @@ pub struct ReportedFile {
 impl ReportedFile {
     pub fn new(path: impl ToString, reason: FileReason, message: impl ToString) -> Self {
         Self { path: path.to_string(), reason, message: message.to_string() }
+    }
+
+    /// Whether the row is that of an entry which is left out and holds no data, such as a socket.
+    pub(super) fn is_without_data(&self) -> bool {
+        self.reason == FileReason::Unsupported && without_data::ALL.contains(&self.message.as_str())
     }
 }

@@ -1,6 +1,7 @@
 //! ①⑧ What all operation kinds share: the rules for spec updates, and the common status with its transitions.
 
 use std::collections::BTreeMap;
+use std::num::NonZeroU64;
 
 use fluvial_base::file_report::Summary;
 use fluvial_base::problem::Problem;
@@ -312,6 +313,10 @@ pub struct OperationStatus {
     /// The files that the operation left out or could not copy; `fluvial op report` lists them.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub report: Option<Summary>,
+    /// After a sync, a migration, a restore or a flow of them: how many entries with data were left out. The target
+    /// lacks them although the phase is Complete. Fifos and sockets do not count.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub data_left_out: Option<NonZeroU64>,
     /// The scan of the dataset's sources that the operation has requested.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub scan: Option<RequestedScan>,

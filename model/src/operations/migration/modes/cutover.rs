@@ -204,14 +204,17 @@ pub(crate) fn passed(state: &mut State<'_>, work: &MigrateWork, report: &Migrate
     if !state.action.cutover().allow_left_out
         && let Some(why) = left_out(state, work, &result)
     {
-        let message = format!(
+        let mut message = format!(
             "the dataset is read and written as before, because {why}; rename or move them at the source, or cut over \
              without them with --allow-left-out"
         );
+        // The same option accepts these too, so the user must learn of them now.
+        message.extend(readers::old_source_refusal(state).map(|(_, needs)| format!("; besides, {needs}")));
         return state.fail(Reason::LeftOut, &message);
     }
-    if let Some((reason, why)) =
-        readers::refusal(state, &result.changes, &result.foreign_in_tables).or_else(|| rules::table_refusal(state))
+    if let Some((reason, why)) = readers::refusal(state, &result.changes, &result.foreign_in_tables)
+        .or_else(|| rules::table_refusal(state))
+        .or_else(|| readers::old_source_refusal(state))
     {
         return state.fail(reason, &format!("the dataset is read and written as before, because {why}"));
     }

@@ -396,8 +396,11 @@ fn record_result(
                 return Ok(format!("{} {}", work.target.uri, accounts::verdict(state, "is synced")));
             }
             state.make_current(work, report, version);
-            let outcome =
-                if may_be_behind { "is synced from a copy, and may be behind the source" } else { "is up to date" };
+            let outcome = match (may_be_behind, result.saw_source_change()) {
+                (true, _) => "is synced from a copy, and may be behind the source",
+                (false, true) => "is synced",
+                (false, false) => "is up to date",
+            };
             let outcome = accounts::verdict(state, outcome);
             if version.totals.files == 0 && result.account().source == 0 {
                 state.note("the source has no files, or its filter selects none");
@@ -409,13 +412,13 @@ fn record_result(
     }
 
     // The pass has not completed the mirror.
-    let (reason, message) = why_incomplete(state, work, report);
+    let (reason, message) = why_incomplete(work, report);
     let message = message + &state.blame_source(work, &reason);
     Err((reason, message))
 }
 
 /// Returns the failure reason and message for a sync pass that has not brought its target up to date.
-pub(crate) fn why_incomplete(state: &State<'_>, work: &MigrateWork, report: &MigrateReport) -> (Reason, String) {
+pub(crate) fn why_incomplete(work: &MigrateWork, report: &MigrateReport) -> (Reason, String) {
     let result = report.result.as_deref().cloned().unwrap_or_default();
     let pass_rules = if let Task::Mirror { rules, .. } = work.task() { *rules } else { MirrorRules::default() };
     let stopped = |effect: &str| {

@@ -85,7 +85,7 @@ pub(crate) fn ended(state: &mut State<'_>, cluster: &str, work: &MigrateWork, re
     undo::note_unkept(state, work, report);
     let leftover_check = synced_claims::end(state, cluster, work, report);
     let Some(version) = report.version.as_ref().filter(|_| report.phase == MigratePhase::Done) else {
-        let (reason, message) = mirror::why_incomplete(state, work, report);
+        let (reason, message) = mirror::why_incomplete(work, report);
         return state.fail(reason, &message);
     };
     let expects_files = state.inputs.dataset.is_some_and(rescan::expects_files) && state.status.version.is_none();

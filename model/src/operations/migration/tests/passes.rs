@@ -288,13 +288,16 @@ fn cut_over(result: &PassResult, allow_left_out: bool) -> (Run, String) {
 
 // Promise: tables/absolute-paths
 #[test]
-fn a_cutover_names_the_tables_that_point_at_the_old_place() {
-    let result = PassResult { iceberg_tables: vec!["db/events".into()], ..PassResult::default() };
-    let warnings = cut_over(&result, false).0.world.operation.status.unwrap().warnings.concat();
-    assert!(
-        warnings.contains("Iceberg tables in \"db/events\"") && warnings.contains("--relocate-tables"),
-        "{warnings}"
-    );
+fn a_cutover_refuses_tables_that_point_at_the_old_place_until_the_user_accepts_them() {
+    let iceberg = PassResult { iceberg_tables: vec!["db/events".into()], ..PassResult::default() };
+    let other = PassResult { names_old_place: vec!["a branch".into()], ..PassResult::default() };
+    for (result, named) in [(iceberg, "Iceberg tables in \"db/events\""), (other, "a branch")] {
+        let (mut run, message) = cut_over(&result, false);
+        assert!(message.starts_with("NotRelocated") && message.contains(named), "{message}");
+        assert!(run.known().cutover.is_none());
+        let (mut run, _) = cut_over(&result, true);
+        assert!(run.known().cutover.is_some() && run.world.operation.status.unwrap().warnings.concat().contains(named));
+    }
     assert!(!cut_over(&PassResult::default(), false).1.contains("Iceberg"));
 }
 
@@ -302,6 +305,7 @@ fn a_cutover_names_the_tables_that_point_at_the_old_place() {
 #[test]
 fn a_cutover_warns_of_absolute_paths_in_delta_logs_and_reads_them_only_before_its_deadline() {
     let mut run = Run::new(MigrateMode::Cutover);
+    run.world.operation.spec.allow_left_out = true;
     run.step(None);
     assert!(run.work().only_warns_of_tables());
     let clone = RelocatedTable { path: "clone".into(), problem: Some("why".into()), ..RelocatedTable::default() };

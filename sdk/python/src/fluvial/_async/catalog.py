@@ -34,7 +34,7 @@ class AsyncCatalog:
 
         """
         body = {"sql": bind(sql, parameters), "format": "table", "consistency": "stale" if stale else "linearizable"}
-        return QueryResult(await self._hub.request("POST", kinds.QUERY, body, compare="true"))
+        return QueryResult(await self._hub.request("POST", kinds.QUERY, body))
 
     async def tables(self) -> dict[str, dict[str, str]]:
         """The catalog's tables, with the type of each column."""

@@ -234,7 +234,7 @@ class AsyncSteps(ABC):
             source_lost: The source is gone: verify a copy and make it the source as it is. Without `to`, that is
                 the copy with the latest version.
             read_source: Read every file at both ends in the first pass, and compare the objects' metadata and tags.
-            allow_left_out: Switch despite entries that the dataset cannot hold, or tables that cannot be relocated.
+            allow_left_out: Switch despite entries that the dataset cannot hold, or tables or locks that stay behind.
             relocate_tables: Write metadata for Iceberg tables at their new place. `run.status["tables"]` names it.
             verify: As for `sync`.
             parallelism: As for `sync`.

@@ -133,12 +133,14 @@ fn fleet_ready_line(hubs: &[Value], clusters: &[Value]) -> Option<String> {
 
 /// Converts a row of the query for copies to the columns that people see, with the state and the time in words.
 fn copy_row(row: &Value) -> Value {
-    // A sync that finds changes but stops before copying them makes no new version. The copy then still has the current
-    // version, although it is out of date.
-    let is_outdated = row["is_equal"] == 0 && row["has_failed_since"] == 1;
+    // A copy can have the current version and yet be out of date: its source changed during the pass, or a later sync
+    // found changes and stopped before copying them.
+    let is_outdated = row["is_behind"] == 1;
     let is_source = row["source"] == row["uri"];
     let state = if is_source && row["state"] == "Ready" {
         "is the source".to_owned()
+    } else if row["is_blocked"] == 1 && row["state"] == "Ready" {
+        "may be behind: its sync fails".to_owned()
     } else {
         in_words(&output::cell(&row["state"]), row["current"] == 1 && !is_outdated, row["is_equal"] != 0)
     };

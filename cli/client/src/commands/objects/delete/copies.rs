@@ -193,7 +193,9 @@ async fn remove(
 
 /// Lists the copies that the user may see. The hub warns of the other copies when the object is deleted.
 async fn list(client: &Client, sql: &str) -> Result<Vec<Row>> {
-    let answer = client::post(client, QUERY, &json!({ "sql": sql })).await.context("listing the copies")?;
+    let answer = client::post(client, QUERY, &json!({ "sql": format!("/* sqlite */ {sql}") }))
+        .await
+        .context("listing the copies")?;
     serde_json::from_str(&answer).context("reading the list of copies")
 }
 

@@ -113,7 +113,8 @@ pub struct CopyAccount {
     /// of the report that lists them.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub inherited_losses: BTreeMap<String, u64>,
-    /// Whether these counts are out of date, because a later pass found changes and stopped before it copied them.
+    /// Whether these counts are out of date, because the source changed during the pass, or a later pass found changes
+    /// and stopped before it copied them.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_outdated: bool,
     /// Whether a CopyRule or a drain has started the pass.

@@ -223,6 +223,8 @@ pub struct TargetStatus {
     pub plan: Option<MigratePlan>,
     pub changes: Option<Changes>,
     pub progress: Progress,
+    /// How many entries with data this target lacks, because they were left out.
+    pub data_left_out: Option<std::num::NonZeroU64>,
     /// The manifest root of this target's copy.
     pub root: Option<String>,
 }

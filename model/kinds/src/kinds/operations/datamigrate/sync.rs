@@ -216,6 +216,8 @@ pub struct PassStatus {
     pub round_time: Option<Timestamp>,
     /// Why the sources could not be listed. While this is set, the next pass reads a copy if that is allowed.
     pub source_problem: Option<String>,
+    /// Why a cutover must not switch without `allowLeftOut`: tables or locks need the old source.
+    pub needs_old_source: Option<DryRunRefusal>,
     /// The sources and copies that earlier passes failed to read. The next pass reads a different one, if there is any.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub unreadable: Vec<String>,

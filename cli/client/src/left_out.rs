@@ -1,0 +1,44 @@
+//! The result of a command that has done its work but has left out data, and the option that accepts it.
+
+use std::fmt;
+
+use anyhow::Result;
+use clap::Args;
+
+use crate::output;
+
+/// The error of a command whose target lacks this many entries with data.
+#[derive(Debug)]
+pub struct LeftOut {
+    pub(crate) entries: u64,
+    /// The command that lists the entries.
+    pub(crate) listed_by: String,
+}
+
+impl LeftOut {
+    /// The exit status that tells this result from a failure.
+    pub const EXIT_STATUS: u8 = 3;
+}
+
+impl fmt::Display for LeftOut {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let entries = output::count(self.entries, "entry with data was", "entries with data were");
+        write!(f, "{entries} left out: see `{}`, or accept that with --allow-left-out", self.listed_by)
+    }
+}
+
+impl std::error::Error for LeftOut {}
+
+#[derive(Debug, Clone, Copy, Args)]
+pub struct Consent {
+    /// Exit with 0 instead of 3 if data was left out, such as a file whose name is not UTF-8.
+    #[arg(long)]
+    allow_left_out: bool,
+}
+
+impl Consent {
+    /// Turns a [`LeftOut`] into a success, if the user has accepted it.
+    pub(crate) fn apply(self, result: Result<()>) -> Result<()> {
+        result.or_else(|error| if self.allow_left_out && error.is::<LeftOut>() { Ok(()) } else { Err(error) })
+    }
+}
