@@ -90,8 +90,8 @@ pub(crate) struct FederationConfig {
     pub catalog: CatalogOptions,
     /// Where the first member by name serves metrics. Each further one takes the next port.
     pub metrics: Option<MetricsConfig>,
-    /// A new fleet begins without the AccessGrant `open`.
-    pub separate_teams: bool,
+    /// Unless this is `Some(false)`, a new fleet begins without the AccessGrant `open`.
+    pub separate_teams: Option<bool>,
     pub purpose: Purpose,
     /// Whether a single hub on the loopback interface may listen on another port than the one that it was created with.
     pub may_move: bool,
@@ -179,7 +179,7 @@ impl Federation {
         if existing_hubs == 0 {
             let bound_listener =
                 port::listen(listen.unwrap_or(DEFAULT_LISTEN), config.may_move && listen.is_none()).await?;
-            init_first_hub(&data_dir, bound_listener.local_addr()?, separate_teams)?;
+            init_first_hub(&data_dir, bound_listener.local_addr()?, separate_teams.unwrap_or(true))?;
             listener = Some(bound_listener);
         } else {
             let recorded_address = DataDirectory::new(&hub_dir(&data_dir, 1)).record()?.listen;
@@ -455,7 +455,12 @@ fn hub_count(data_dir: &Path) -> usize {
 }
 
 /// Checks `--hubs` and `--separate-teams` against the fleet that `data_dir` holds already.
-fn check_hub_options(data_dir: &Path, existing_hubs: usize, desired_hubs: usize, separate_teams: bool) -> Result<()> {
+fn check_hub_options(
+    data_dir: &Path,
+    existing_hubs: usize,
+    desired_hubs: usize,
+    separate_teams: Option<bool>,
+) -> Result<()> {
     ensure!((1..=MAX_HUBS).contains(&desired_hubs), "--hubs {desired_hubs}: must be 1 to {MAX_HUBS}, ideally 1 or 3");
     ensure!(
         desired_hubs >= existing_hubs,
@@ -463,10 +468,11 @@ fn check_hub_options(data_dir: &Path, existing_hubs: usize, desired_hubs: usize,
          {existing_hubs}",
         data_dir.display()
     );
+    let Some(separate_teams) = separate_teams.filter(|_| existing_hubs > 0) else { return Ok(()) };
+    let advice = if separate_teams { "delete accessgrant open --dry-run" } else { "namespace allow" };
     ensure!(
-        !separate_teams || existing_hubs == 0 || DataDirectory::new(&hub_dir(data_dir, 1)).record()?.separate_teams,
-        "--separate-teams: the fleet in {} was created without it: start it as before, and run `fluvial delete \
-         accessgrant open --dry-run`",
+        separate_teams == DataDirectory::new(&hub_dir(data_dir, 1)).record()?.separate_teams,
+        "--separate-teams={separate_teams}: the fleet in {} was not created so: start it as before, and run `fluvial {advice}`",
         data_dir.display()
     );
     Ok(())
@@ -615,7 +621,7 @@ mod tests {
                 advertise: None,
                 etcd: None,
                 trust_domain: trust_domain.clone(),
-                separate_teams: false,
+                separate_teams: true,
             };
             run::init(options).unwrap();
         }

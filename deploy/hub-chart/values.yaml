@@ -10,8 +10,8 @@ publicAddresses: []
 # Further host names and IP addresses for the hubs' certificates.
 names: []
 trustDomain: fluvial.local
-# Begin without the AccessGrant "open". It has no effect on a fleet that exists or is restored.
-separateTeams: false
+# With false, a new fleet gets the AccessGrant "open", which lets every namespace use every place.
+separateTeams: true
 # The bytes per second that each hub relays between agents that cannot reach each other, or unlimited, or off. Default: 100Mi.
 relayLimit: ""
 # Where the hubs are, such as {topology.kubernetes.io/region: eu}. They relay only for namespaces that are granted such a place.

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use fluvial_base::folder_access::FolderAccess;
 use fluvial_kinds::lending;
 use fluvial_kinds::loans::{Access, Borrower, Request};
+use fluvial_kinds::locations::{is_registered, is_system_secret};
 use serde::{Deserialize, Serialize};
 
 use crate::dialect;
@@ -287,16 +288,16 @@ impl WorkerNodes {
 }
 
 /// Maps each secret option of a location to the Secret key that holds its value. A reference gets `namespace` if it
-/// names none, or always if `own_namespace_only` is set.
+/// names none, or if `may_name` refuses it.
 pub(crate) fn secrets(
     scheme: &str,
     options: &[EncryptOption],
     namespace: &str,
-    own_namespace_only: bool,
+    may_name: impl Fn(&SecretKeySelector) -> bool,
 ) -> BTreeMap<String, SecretKeySelector> {
     let references = options.iter().map(|option| {
         let mut reference = option.value_from.secret_key_ref.clone();
-        if own_namespace_only || reference.namespace.is_empty() {
+        if reference.namespace.is_empty() || !may_name(&reference) {
             namespace.clone_into(&mut reference.namespace);
         }
         (option.name.clone(), reference)
@@ -309,7 +310,7 @@ pub fn storage_endpoint(storage: &Storage, uri: Uri) -> Endpoint {
     Endpoint {
         path: String::new(),
         options: dialect::options(uri.scheme(), &storage.spec.options),
-        secrets: secrets(uri.scheme(), &storage.spec.encrypt_options, "default", false),
+        secrets: secrets(uri.scheme(), &storage.spec.encrypt_options, "default", |_| true),
         filter: Default::default(),
         is_folder_copy: false,
         keeps_links: false,
@@ -329,19 +330,20 @@ pub(crate) fn copy_endpoint(copy: &DatasetCopy, storage: &Storage) -> Option<End
     Some(Endpoint { is_folder_copy: !uri.is_object_store(), ..storage_endpoint(storage, uri) })
 }
 
-/// The mounts of a dataset, as an agent opens them. Secrets come from the dataset's own namespace, or after a
-/// cutover from the Storage.
+/// The mounts of a dataset, as an agent opens them. Secrets come from the dataset's own namespace, from the system
+/// namespace if a command has put them there, or after a cutover from the Storage.
 pub fn mount_endpoints(dataset: &Dataset) -> Vec<Endpoint> {
-    let own_namespace_only = dataset.cutover().is_none();
-    let secret_namespace = if own_namespace_only { dataset.metadata.namespace.as_str() } else { "default" };
+    let is_cut_over = dataset.cutover().is_some();
+    let secret_namespace = if is_cut_over { "default" } else { dataset.metadata.namespace.as_str() };
+    let may_name = |reference: &SecretKeySelector| is_cut_over || is_system_secret(&dataset.metadata, reference);
     let endpoint = |(mount, uri): (Mount, Uri)| Endpoint {
         path: mount.tree_path().to_owned(),
-        secrets: secrets(uri.scheme(), &mount.encrypt_options, secret_namespace, own_namespace_only),
+        secrets: secrets(uri.scheme(), &mount.encrypt_options, secret_namespace, may_name),
         options: dialect::options(uri.scheme(), &mount.options),
         filter: mount.filter(),
         identity: Identity::asked(&uri, &mount.options, || source_borrower(&dataset.metadata, dataset)),
         is_folder_copy: false,
-        keeps_links: !uri.is_object_store() && fluvial_kinds::locations::is_registered(&dataset.metadata),
+        keeps_links: !uri.is_object_store() && is_registered(&dataset.metadata),
         folder_access: Default::default(),
         version: None,
         uri,

@@ -184,8 +184,19 @@ impl Up {
     /// Starts `fluvial up` with `hubs` hubs and these members, and waits until it is ready.
     #[track_caller]
     pub fn start(hubs: usize, members: &[&str]) -> Self {
+        Self::start_with(hubs, members, None)
+    }
+
+    /// Like `start`, with the grant `open`, so that users need no grants.
+    #[track_caller]
+    pub fn start_open(hubs: usize, members: &[&str]) -> Self {
+        Self::start_with(hubs, members, Some("--separate-teams=false"))
+    }
+
+    #[track_caller]
+    fn start_with(hubs: usize, members: &[&str], flag: Option<&str>) -> Self {
         let folder = tempfile::tempdir().expect("failed to create a temporary directory");
-        let arguments = vec![
+        let mut arguments = vec![
             "up".to_owned(),
             "--data-dir".to_owned(),
             folder.path().join("data").display().to_string(),
@@ -196,6 +207,7 @@ impl Up {
             "--listen".to_owned(),
             format!("127.0.0.1:{}", free_port()),
         ];
+        arguments.extend(flag.map(str::to_owned));
         let api = Api { kubeconfig: folder.path().join("data/kubeconfig") };
         let mut up = Self { folder, arguments, process: None, environment: Vec::new(), ready: Value::Null, api };
         up.run();
@@ -388,6 +400,10 @@ impl Federation {
             let mut init = Command::new(fluvial_bin());
             init.args(["hub", "init", "--listen", &listen, "--data-dir", data_dir, "--kubeconfig"]);
             init.arg(&self.api.kubeconfig).args(&self.init_arguments);
+            // The users and Kubernetes members of most tests are granted nothing.
+            if !self.init_arguments.iter().any(|argument| argument.starts_with("--separate-teams")) {
+                init.arg("--separate-teams=false");
+            }
             stdout_of(init.output().expect("failed to start fluvial")).expect("failed to initialize the hub");
         } else {
             let token = self.token(&["--hub"]);

@@ -5,6 +5,7 @@ pub(crate) mod cloud_accounts;
 pub(crate) mod costs;
 pub(crate) mod crashes;
 pub(crate) mod datasets;
+mod last_copies;
 pub(crate) mod links;
 pub(crate) mod long_lines;
 pub(crate) mod migration;

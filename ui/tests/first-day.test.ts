@@ -202,7 +202,10 @@ pageTest('a Storage is deleted without its files, and a dataset with its copies'
   await link(page, 'photos').click();
   await shows(page.locator('h1'), 'photos');
   await chooseMore(page, 'Delete');
-  await page.getByRole('checkbox').check();
+  await page.getByLabel('Also remove the files of its copies').check();
+  await shows(page.locator('dialog'), 'This would lose the last copy of photos@');
+  assert.ok(await button(page, 'Delete it').isDisabled());
+  await page.getByLabel('Give that up for good').check();
   await button(page, 'Delete it').click();
   await shows(page.locator('h1'), 'Datasets');
   await until(`select 1 where not exists (select 1 from datasets where name = 'photos')`);

@@ -36,9 +36,9 @@ pub(crate) enum Command {
         advertise: Option<String>,
         #[arg(long, default_value = "fluvial.local")]
         trust_domain: String,
-        /// Begin a new fleet without the AccessGrant "open": a namespace may use only what `namespace allow` grants it.
-        #[arg(long)]
-        separate_teams: bool,
+        /// With false, a new fleet gets the AccessGrant "open", which lets every namespace use every place. Default: true.
+        #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+        separate_teams: Option<bool>,
         #[command(flatten)]
         store: StoreArgs,
     },
@@ -87,6 +87,7 @@ pub(crate) enum Command {
 pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result<()> {
     match command {
         Command::Init { data_dir, listen, kubeconfig, advertise, trust_domain, separate_teams, store } => {
+            let separate_teams = separate_teams.unwrap_or(true);
             let etcd = store.etcd()?;
             let trust_domain = TrustDomain::new(&trust_domain).context("reading --trust-domain")?;
             let options =

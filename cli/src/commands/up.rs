@@ -39,9 +39,9 @@ pub(crate) struct Arguments {
     /// replaces one that is taken.
     #[arg(long)]
     listen: Option<SocketAddr>,
-    /// Begin a new fleet without the AccessGrant "open": a namespace may use only what `namespace allow` grants it.
-    #[arg(long)]
-    separate_teams: bool,
+    /// With false, a new fleet gets the AccessGrant "open", which lets every namespace use every place. Default: true.
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    separate_teams: Option<bool>,
     #[command(flatten)]
     catalog: CatalogOptions,
     /// Return when the fleet is ready and keep it running until `fluvial down`. It logs to up.log in the data directory.

@@ -56,8 +56,8 @@ spec:
             - --service={{ .Release.Name }}.{{ .Release.Namespace }}.svc:{{ .Values.service.port }}
             - --secret={{ .Release.Name }}-admin
             - --trust-domain={{ .Values.trustDomain }}
-            {{- if .Values.separateTeams }}
-            - --separate-teams
+            {{- if eq (toString .Values.separateTeams) "false" }}
+            - --separate-teams=false
             {{- end }}
             {{- range .Values.publicAddresses }}
             - {{ print "--public-address=" . | quote }}

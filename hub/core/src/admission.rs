@@ -10,6 +10,7 @@ mod common;
 pub mod places;
 mod policy;
 mod references;
+mod registered;
 pub mod rules;
 pub(crate) mod space;
 

@@ -23,8 +23,8 @@ use tokio::runtime::Handle;
 use tokio::sync::{oneshot, watch};
 use tokio_seqpacket::UnixSeqpacket;
 
+use crate::device::MAX_READ_BYTES;
 use crate::files::{Contents, Files, Opened, ReadAt, read_file};
-use crate::fs::MAX_READ_BYTES;
 use crate::readahead::Readahead;
 use crate::tree::Versions;
 use crate::wire::{self, Failure, FromAgent, FromMount, OpenedAs, Received};

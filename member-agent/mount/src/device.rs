@@ -20,7 +20,8 @@ use nix::sys::socket::sockopt::ReceiveTimeout;
 use nix::sys::socket::{AddressFamily, SockFlag, SockType, socketpair};
 use nix::sys::time::TimeVal;
 
-use crate::fs::MAX_READ_BYTES;
+/// Maximum size of a kernel read request.
+pub const MAX_READ_BYTES: u32 = 1 << 20;
 use crate::raw;
 
 const DEVICE: &str = "/dev/fuse";

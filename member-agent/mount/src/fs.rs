@@ -31,6 +31,7 @@ use nix::sys::resource::{Resource, getrlimit};
 use tokio::runtime::Handle;
 use tokio::sync::OnceCell;
 
+use crate::device::{MAX_READ_BYTES, own_user};
 use crate::directories::{self, Directories, PodVolume};
 use crate::files::{Contents, Files, Opened, ReadAt, read_file};
 use crate::interrupt::{Pending, Requests};
@@ -50,8 +51,6 @@ const PREORDER_BITS: u32 = 40;
 const ROOT: u64 = 1;
 /// TTL of kernel entry and attribute caches. Versions are immutable, and a version switch invalidates the entries.
 const TTL: Duration = Duration::from_secs(24 * 3600);
-/// Maximum size of a kernel read request.
-pub const MAX_READ_BYTES: u32 = 1 << 20;
 /// Maximum background (readahead) requests: 64 × 1 MiB.
 const MAX_BACKGROUND: u16 = 64;
 /// The preferred I/O size reported to programs.
@@ -281,7 +280,7 @@ impl DatasetFs {
             distrusted: Mutex::default(),
             inherited: Mutex::new(kernel.found.files.iter().map(|(handle, open)| (open.request, *handle)).collect()),
         };
-        let owner = crate::device::own_user();
+        let owner = own_user();
         let fs_group = volume.and_then(|volume| volume.fs_group);
         let fs = Self { shared: Arc::new(shared), requests, runtime, owner, fs_group, refused: Mutex::default() };
         fs.inherit(&kernel.found);

@@ -34,8 +34,9 @@ use tokio::time::Instant;
 use tokio_seqpacket::UnixSeqpacket;
 
 use self::failures::{INITIAL_RETRY_DELAY, errno, failure, local, with_retries};
+use crate::device::MAX_READ_BYTES;
 use crate::files::SOURCE_TIMEOUT;
-use crate::fs::{MAX_READ_BYTES, Mode};
+use crate::fs::Mode;
 use crate::tree::ShownVersion;
 use crate::wire::{self, Failure, FromAgent, FromMount, NumberedVersion, OpenedAs, PodVolume, Received};
 use crate::write::spec::{StagingSpec, WriteTargetSpec};

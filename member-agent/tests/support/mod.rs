@@ -460,10 +460,7 @@ impl AgentService for Service {
         Err(Status::unimplemented("no test registers datasets with this hub"))
     }
 
-    async fn find_range_hashes(
-        &self,
-        _: Request<RangeHashesRequest>,
-    ) -> Result<Response<RangeHashes>, Status> {
+    async fn find_range_hashes(&self, _: Request<RangeHashesRequest>) -> Result<Response<RangeHashes>, Status> {
         Err(Status::unimplemented("this hub has no other agents"))
     }
 

@@ -12,6 +12,7 @@ mod checksum_probe;
 pub(crate) mod damage;
 mod download;
 mod error_scope;
+pub mod groups;
 pub(crate) mod hf;
 mod in_place;
 mod key_ranges;

@@ -184,6 +184,27 @@ async fn interrupt(bench: &Bench) -> CopyJob {
     job
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn the_directories_of_an_interrupted_upload_are_the_copys_own() {
+    let (bench, minio) = (Bench::new(), Minio::start());
+    fill(&bench.path("source/a"));
+    let context = bench.context();
+    let (has_begun, cancel) = (has_done(&context, 100), context.cancel.clone());
+    let never = move || {
+        if has_begun() {
+            cancel.cancel();
+        }
+        false
+    };
+    let job = mirror(&local(&bench.path("source")), &minio.location("copy"), None);
+    run(job.clone(), context, never, |_| true).await.unwrap_err();
+
+    fs::remove_dir_all(bench.path("source/a")).unwrap();
+    write(&bench.path("source"), "a", b"now a file", 0o644, 1);
+    let report = copy(job, bench.context()).await.unwrap();
+    assert_eq!((report.files.failed, report.changes.added, report.foreign), (0, 1, Vec::new()));
+}
+
 /// Returns the name of a source file that has not been copied to the target yet.
 fn unwritten(bench: &Bench) -> String {
     names(&bench.path("source")).into_iter().find(|name| !bench.path("copy").join(name).exists()).unwrap()

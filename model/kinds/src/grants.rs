@@ -153,6 +153,14 @@ impl Grants {
         self.any(namespace, |spec| grant_selects(&spec.storages, spec.storage_selector.as_ref(), &self.storages, name))
     }
 
+    /// Whether a grant of the namespace chooses this Storage by its name or by its labels, and not as one of all.
+    pub fn names_storage(&self, namespace: &str, name: &str) -> bool {
+        self.of(namespace).any(|(_, spec)| {
+            spec.storages.iter().any(|granted| granted == name)
+                || grant_selects(&[], spec.storage_selector.as_ref(), &self.storages, name)
+        })
+    }
+
     pub fn allows_repository(&self, namespace: &str, name: &str) -> bool {
         self.any(namespace, |spec| {
             grant_selects(&spec.repositories, spec.repository_selector.as_ref(), &self.repositories, name)

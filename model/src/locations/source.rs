@@ -1,15 +1,16 @@
 //! Chooses, changes or registers the dataset for a source location.
 
 use fluvial_kinds::filter_flags::ONLY_FILES;
-use fluvial_kinds::locations::{LocationRequest, REGISTERED};
+use fluvial_kinds::locations::{LocationRequest, REGISTERED, system_secret_name};
 
 use super::access::is_identity_option;
 use super::context::{Inputs, Location, Plan, PlannedSecret, Refusal, is_changeable};
 use super::stored::{Difference, Stored, mirror_at, references, source_at};
 use super::{other_work, paths};
 use crate::claim::DIRECTORY;
+use crate::kinds::core::SYSTEM_NAMESPACE;
 use crate::kinds::dataset::annotations;
-use crate::kinds::{Dataset, DatasetSpec, Mount};
+use crate::kinds::{Dataset, DatasetSpec, EncryptOption, Mount};
 use crate::meta::ObjectMeta;
 use crate::source_filter::SourceFilter;
 
@@ -76,7 +77,6 @@ pub fn new_dataset(request: &LocationRequest, caller: &ObjectMeta, name: &str, l
         mount_point: end.uri.to_string(),
         path: "/".to_owned(),
         options: end.options.clone(),
-        encrypt_options: references(end, "", &format!("{name}-options")),
         include: request.include.clone(),
         exclude: asked_filter(request).exclude,
         follow_links: request.follow_links,
@@ -89,6 +89,7 @@ pub fn new_dataset(request: &LocationRequest, caller: &ObjectMeta, name: &str, l
     if end.uri.is_folder() {
         meta.annotations.insert(annotations::SOURCE_CLUSTERS.to_owned(), location.cluster.clone());
     }
+    dataset.spec.mounts[0].encrypt_options = key_references(caller, &dataset, location);
     dataset
 }
 
@@ -242,15 +243,23 @@ fn leave_out_own_files(mount: &mut Mount) {
     }
 }
 
-/// The Secret that stores a location's secret options for its dataset.
-fn secret(dataset: &Dataset, location: &Location) -> PlannedSecret {
+/// The Secret that stores a location's secret options for its dataset. An administrator's keys are kept from the users
+/// of the dataset's namespace.
+fn secret(caller: &ObjectMeta, dataset: &Dataset, location: &Location) -> PlannedSecret {
     let ObjectMeta { namespace, name, .. } = &dataset.metadata;
-    PlannedSecret {
-        namespace: namespace.clone(),
-        name: format!("{name}-options"),
-        owner: format!("dataset.{name}"),
-        values: location.end.secrets.clone(),
-    }
+    let owner = format!("dataset.{name}");
+    let (namespace, name) = if caller.trusted() == Some(true) && dataset.metadata.trusted() == Some(true) {
+        (SYSTEM_NAMESPACE.to_owned(), system_secret_name(namespace, name))
+    } else {
+        (namespace.clone(), format!("{name}-options"))
+    };
+    PlannedSecret { namespace, name, owner, values: location.end.secrets.clone() }
+}
+
+/// A dataset's references to the keys in its [`secret`].
+fn key_references(caller: &ObjectMeta, dataset: &Dataset, location: &Location) -> Vec<EncryptOption> {
+    let PlannedSecret { namespace, name, .. } = secret(caller, dataset, location);
+    references(&location.end, if namespace == SYSTEM_NAMESPACE { SYSTEM_NAMESPACE } else { "" }, &name)
 }
 
 /// Plans a new dataset for a source location under a free name, with its Secret and the notes for the user.
@@ -266,7 +275,9 @@ fn register(inputs: &Inputs<'_>, location: &Location, plan: &mut Plan) -> Datase
     if contains_storage(inputs, location) {
         leave_out_own_files(&mut dataset.spec.mounts[0]);
     }
-    plan.resolved.secrets.extend(Some(secret(&dataset, location)).filter(|secret| !secret.values.0.is_empty()));
+    plan.resolved
+        .secrets
+        .extend(Some(secret(inputs.caller, &dataset, location)).filter(|secret| !secret.values.0.is_empty()));
     if location.probed.has_versions_directory {
         let uri = &location.end.uri;
         plan.warnings
@@ -283,8 +294,8 @@ fn change(inputs: &Inputs<'_>, old_dataset: &Dataset, location: &Location, plan:
 
     // Take the location, options and filter from the command, and the other settings from the old source.
     let mut requested_dataset = new_dataset(inputs.request, inputs.caller, name, location);
-    let Mount { mount_point, options, encrypt_options, include, exclude, follow_links, .. } =
-        requested_dataset.spec.mounts.remove(0);
+    let Mount { mount_point, options, include, exclude, follow_links, .. } = requested_dataset.spec.mounts.remove(0);
+    let encrypt_options = key_references(inputs.caller, old_dataset, location);
     let old_mount = &old_dataset.spec.mounts[0];
     let mut mount =
         Mount { mount_point, options, encrypt_options, include, exclude, follow_links, ..old_mount.clone() };
@@ -323,7 +334,7 @@ fn change(inputs: &Inputs<'_>, old_dataset: &Dataset, location: &Location, plan:
     }
     let has_other_secret = dataset.spec.mounts[0].encrypt_options != old_mount.encrypt_options;
     if has_other_secret || difference.is_none_or(|difference| !difference.is_empty()) {
-        plan.resolved.secrets.push(secret(&dataset, location));
+        plan.resolved.secrets.push(secret(inputs.caller, &dataset, location));
     }
     dataset
 }

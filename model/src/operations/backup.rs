@@ -227,11 +227,8 @@ fn begin(inputs: &Inputs<'_>, mut status: DataBackupStatus) -> Plan {
         && let Some(why) = rescan::scan_first(&mut status.operation, &mut dataset_status, inputs.clusters, inputs.now)
     {
         status.operation.wait(why);
-        return Plan {
-            status,
-            assignment: None,
-            dataset: Some(dataset_status).filter(|updated_status| dataset.status.as_ref() != Some(updated_status)),
-        };
+        let updated_status = Some(dataset_status).filter(|updated| dataset.status.as_ref() != Some(updated));
+        return Plan { status, assignment: None, dataset: updated_status };
     }
 
     if reads_sources && let Some(message) = stale_refusal(inputs, dataset, &status) {

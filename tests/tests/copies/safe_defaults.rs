@@ -1,10 +1,14 @@
 //! Slips that would leak data or pass for success: each is refused, or made harmless, without any option.
 
-use std::fs::{self, Permissions};
+use std::fs::{self, File, Permissions};
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::PathBuf;
+use std::time::SystemTime;
 
-use fluvial_tests::federation::Up;
+use fluvial_tests::federation::{Api, DEADLINE, Up};
+use fluvial_tests::servers::minio::Minio;
+use fluvial_tests::steps::s3_options;
+use fluvial_tests::wait::wait_for;
 
 use super::sync::run;
 
@@ -49,4 +53,114 @@ fn a_blank_password_protects_no_backup_and_no_snapshot() {
     run(&up.api, &create, 1, "the password is empty");
     run(&up.api, &format!("hub snapshot save {top}/saved --password @{top}/blank"), 1, "it is blank");
     assert!(!up.folder().join("vault/config").exists() && !up.folder().join("saved").exists());
+}
+
+/// A user with the role `edit` in `default`.
+fn editor(up: &Up) -> Api {
+    let user = Api { kubeconfig: up.folder().join("editor") };
+    up.api.run(&format!("user create ed -f {}", user.kubeconfig.display()));
+    up.api.kubectl(&["create", "rolebinding", "ed", "--clusterrole=edit", "--user=ed"]).unwrap();
+    wait_for(DEADLINE, "the role", || user.fluvial(&["dataset", "list"]));
+    user
+}
+
+// Promise: grants/open
+#[test]
+fn a_new_fleet_grants_nothing_and_its_administrator_needs_no_grant() {
+    let (up, source) = with_dataset();
+    assert_eq!(up.api.kubectl(&["get", "accessgrants", "-o", "name"]).unwrap().trim(), "");
+    assert_eq!(up.folder().join("data").metadata().unwrap().mode() & 0o777, 0o700);
+    run(&editor(&up), &format!("dataset create other --source {}", source.display()), 1, "is not granted folder");
+    up.api.path_storage("disk", "a", &up.folder().join("disk"));
+    run(&up.api, "protect d --copies 1 --wait", 0, "");
+    assert!(up.folder().join("disk/d/file").exists());
+}
+
+// Promise: grants/registered
+// Promise: locations/private-keys
+#[test]
+fn a_commands_keys_reach_only_the_places_that_it_has_named() {
+    let minio = Minio::start();
+    let up = Up::start_open(1, &["a"]);
+    let (admin, user, top) = (&up.api, &editor(&up), up.folder().display());
+    minio.create_bucket("company");
+    minio.put_object("company", "raw/file", b"raw");
+    minio.put_object("company", "payroll/file", b"salaries");
+    let keys = s3_options(&minio).join(" ");
+    run(admin, &format!("sync s3://company/raw --to s3://company/site {keys}"), 0, "");
+    assert_eq!(admin.kubectl(&["get", "secrets", "-o", "name"]).unwrap().trim(), "");
+
+    let refusal = "reaches only the paths that such commands have named";
+    run(user, "sync raw --to company --path payroll --wait", 1, refusal);
+    run(user, "migrate raw --to company --wait", 1, refusal);
+    run(user, "protect raw --to company", 1, refusal);
+    run(
+        user,
+        &format!("sync raw --to s3://company/payroll --endpoint-url {}", minio.endpoint),
+        1,
+        "lies in no Storage",
+    );
+    run(user, "sync raw --to company --wait", 0, "s3://company/site is up to date");
+    run(admin, "namespace allow default --storage company:reports", 0, "");
+    run(user, "sync raw --to company --path payroll --wait", 1, refusal);
+    run(user, "sync raw --to company --path reports --wait", 0, "");
+    assert_eq!(minio.get_object("company", "payroll/file"), b"salaries");
+
+    // The keys follow a new name, but not a source that a user has chosen.
+    run(admin, "dataset rename raw input", 0, "");
+    run(admin, &format!("sync input --to {top}/copy"), 0, "");
+    let patch = r#"[{"op":"replace","path":"/spec/mounts/0/mountPoint","value":"s3://company/payroll"}]"#;
+    user.kubectl(&["patch", "dataset", "input", "--type=json", "-p", patch]).unwrap();
+    admin.wait_until("dataset", "input", "/status/conditions", |all| all.to_string().contains("default.input-options"));
+    assert!(!user.fluvial(&["dataset", "cat", "input:file"]).is_ok_and(|text| text == "salaries"));
+}
+
+// Promise: ownership/unmounted
+#[test]
+fn an_unmounted_storage_refuses_a_dataset_that_has_no_copy_there() {
+    let (up, source) = with_dataset();
+    let (api, disk) = (&up.api, up.folder().join("disk"));
+    api.path_storage("disk", "a", &disk);
+    api.path_dataset("other", &source);
+    run(api, "sync d --to disk --wait", 0, "");
+    fs::rename(&disk, up.folder().join("unplugged")).unwrap();
+    fs::create_dir(&disk).unwrap();
+    run(api, "sync other --to disk --wait", 1, "mount its volume");
+    run(api, "migrate other --to disk --wait", 1, "mount its volume");
+    assert_eq!(fs::read_dir(&disk).unwrap().count(), 0);
+}
+
+#[test]
+fn equal_files_keep_their_attributes_and_equal_links_are_not_rewritten() {
+    let minio = Minio::start();
+    let up = Up::start(1, &["a"]);
+    let (folder, keys) = (up.folder().join("site"), s3_options(&minio).join(" "));
+    minio.create_bucket("web");
+    minio.put_with("web/site/clip", &[("content-type", "video/mp4"), ("cache-control", "max-age=9")], b"frames");
+    minio.set_tag("web", "site/clip", "team", "video");
+    let down = format!("sync s3://web/site --to {} {keys}", folder.display());
+    let back = format!("sync {} --to s3://web/site {keys}", folder.display());
+    run(&up.api, &down, 0, "");
+    run(&up.api, &back, 0, "");
+    File::open(folder.join("clip")).unwrap().set_modified(SystemTime::UNIX_EPOCH).unwrap();
+    std::os::unix::fs::symlink("clip", folder.join("latest")).unwrap();
+    run(&up.api, &back, 0, "1 changed");
+    assert_eq!(minio.headers("web/site/clip", ["content-type", "cache-control"]), ["video/mp4", "max-age=9"]);
+    assert!(minio.tags("web", "site/clip").contains("video"));
+
+    let link = || folder.join("latest").symlink_metadata().unwrap().ino();
+    let before = link();
+    assert!(!run(&up.api, &down, 0, "up to date").contains("changed"));
+    assert_eq!(link(), before);
+}
+
+#[test]
+fn a_mode_that_favours_a_group_is_copied_with_that_group() {
+    let (up, source) = with_dataset();
+    std::os::unix::fs::chown(source.join("file"), None, Some(4242)).unwrap();
+    fs::set_permissions(source.join("file"), Permissions::from_mode(0o640)).unwrap();
+    let copy = up.folder().join("disk/copy");
+    run(&up.api, &format!("sync {} --to {}", source.display(), copy.display()), 0, "");
+    let copied = copy.join("file").metadata().unwrap();
+    assert_eq!((copied.mode() & 0o777, copied.gid()), (0o640, 4242));
 }

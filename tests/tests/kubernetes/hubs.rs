@@ -120,7 +120,7 @@ fn the_hubs_chart_forms_a_fleet_that_outlives_its_pods_and_volumes() {
     let public = format!("{}:{NODE_PORT}", bed.node.address);
     let values = format!(
         "--set=service.type=NodePort,service.nodePort={NODE_PORT},publicAddresses={{{public}}},\
-         snapshots.claim=snapshots,snapshots.passwordSecret=password,resources.requests.cpu=10m"
+         snapshots.claim=snapshots,snapshots.passwordSecret=password,resources.requests.cpu=10m,separateTeams=false"
     );
     // Pods must join even if the event that says so is not logged.
     let quiet_pods = r#"--set-json=env=[{"name":"RUST_LOG","value":"info,fluvial::commands=warn"}]"#;

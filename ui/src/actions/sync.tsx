@@ -24,7 +24,7 @@ const PLAN_TIMEOUT = 3600_000;
 const MAX_STORAGES = 12;
 /** The fields of a spec that have a flag of the same name. */
 const FLAGS =
-  'maxCost maxDelete noDelete allowEmpty allowStale keepForeign deleteBefore verify parallelism priority storageClass'.split(
+  'maxCost maxDelete noDelete allowEmpty allowStale keep keepForeign deleteBefore verify parallelism priority storageClass'.split(
     ' ',
   );
 

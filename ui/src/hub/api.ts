@@ -5,10 +5,13 @@ import { recover, session, signOut } from './session.ts';
 export class ApiError extends Error {
   /** The HTTP status, or 0 without an answer. */
   readonly code: number;
+  /** The hub's name for the cause, such as `LastCopy`. */
+  readonly reason?: string;
 
-  constructor(code: number, message: string) {
+  constructor(code: number, message: string, reason?: string) {
     super(message);
     this.code = code;
+    this.reason = reason;
   }
 }
 
@@ -57,7 +60,7 @@ export async function request(path: string, options: Options = {}): Promise<Resp
     if (!tokens) throw new ApiError(401, 'you are signed out');
     const response = await attempt(path, options, tokens.token);
     if (response.ok) return response;
-    const status = (await response.json().catch(() => ({}))) as { message?: string };
+    const status = (await response.json().catch(() => ({}))) as { message?: string; reason?: string };
     const message = status.message ?? `the hub answered ${response.status}`;
     if (response.status === 401 && !renewed) {
       renewed = true;
@@ -66,7 +69,7 @@ export async function request(path: string, options: Options = {}): Promise<Resp
       await pause(250 * 2 ** retries++);
     } else {
       if (response.status === 401) signOut(message);
-      throw new ApiError(response.status, message);
+      throw new ApiError(response.status, message, status.reason);
     }
   }
 }

@@ -237,6 +237,7 @@ export interface Operation {
     oldSource?: boolean;
     maxCost?: number;
     maxDelete?: number;
+    keep?: string;
     keepForeign?: boolean;
     allowEmpty?: boolean;
     restoreArchived?: string;

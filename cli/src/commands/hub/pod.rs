@@ -64,9 +64,9 @@ pub(crate) struct Options {
     secret: String,
     #[arg(long, default_value = "fluvial.local")]
     trust_domain: String,
-    /// Begin a new fleet without the AccessGrant "open": a namespace may use only what `namespace allow` grants it.
-    #[arg(long)]
-    separate_teams: bool,
+    /// With false, a new fleet gets the AccessGrant "open", which lets every namespace use every place. Default: true.
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    separate_teams: Option<bool>,
     /// Create the fleet from this snapshot.
     #[arg(long, value_name = "FILE", requires = "password")]
     restore: Option<PathBuf>,
@@ -109,7 +109,7 @@ pub(super) async fn run(options: Options) -> Result<()> {
         hub.public_addresses.push(service.clone());
     }
     let public_address = hub.public_addresses[0].clone();
-    let separate_teams = options.separate_teams;
+    let separate_teams = options.separate_teams.unwrap_or(true);
     let pod =
         Pod { cluster, data_dir: hub.data_dir.clone(), listen, advertise, service, peers, secret, separate_teams };
     let mut stop = std::pin::pin!(shutdown_signal()?);

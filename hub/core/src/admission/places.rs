@@ -83,6 +83,7 @@ pub(crate) async fn check(
         _ => grants.admit(namespace, &needs),
     };
     grant_check.map_err(|message| AdmissionError::NotGranted { message })?;
+    Box::pin(super::registered::check(objects, info, object, &needs)).await?;
     if user_declares_site && !grants.is_open_to(namespace) {
         return Err(AdmissionError::Forbidden { message: format!("{DECLARED_SITE}: leave out `cloud` and `region`") });
     }

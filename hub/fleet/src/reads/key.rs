@@ -76,7 +76,12 @@ fn context(cluster: &str) -> String {
 impl AccessKey {
     /// Creates an access key for the authenticated caller. It expires at `expires`, or with the caller's own credential
     /// if that is earlier.
-    pub fn new(extensions: &Extensions, datasets: KeyDatasets, now: Timestamp, expires: Timestamp) -> Result<Self, ApiError> {
+    pub fn new(
+        extensions: &Extensions,
+        datasets: KeyDatasets,
+        now: Timestamp,
+        expires: Timestamp,
+    ) -> Result<Self, ApiError> {
         let who = extensions.get().and_then(Caller::user_info);
         let (who, (parent, until)) = who.zip(Parent::of(extensions)).ok_or(ApiError::Unauthorized)?;
         Ok(Self {

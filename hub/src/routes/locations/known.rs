@@ -6,7 +6,7 @@ use fluvial_model::kinds::dataset::reference::split_reference;
 use fluvial_model::kinds::{
     Cluster, CopyRule, DataMigrate, Dataset, DatasetMount, EncryptOption, Operation as _, Placement, Secret, Storage,
 };
-use fluvial_model::locations::{Known, LocationRequest, SecretValues, first_name};
+use fluvial_model::locations::{Known, LocationRequest, SecretValues, first_name, is_registered, is_system_secret};
 use fluvial_model::meta::ObjectMeta;
 use fluvial_model::quoting::sql_literal;
 use fluvial_model::resource::Resource;
@@ -114,12 +114,20 @@ pub(super) async fn load(
     let operations = active_operations(state, namespace).await?;
 
     // Load the clusters and Storages that the caller may list, or that the namespace is granted.
-    let grants = fluvial_hub_core::grants::load(objects).await?;
+    let grants = fluvial_hub_core::grants::load_all(objects, Consistency::Stale).await?;
     let may_list = |info| api.authorize(Verb::List, info, "", "").is_ok();
     let sees_clusters = may_list(&Cluster::INFO);
     let sees_storages = may_list(&Storage::INFO);
     let shows_cluster = |cluster: &Cluster| sees_clusters || grants.allows_cluster(namespace, &cluster.metadata.name);
-    let shows_storage = |storage: &Storage| sees_storages || grants.allows_storage(namespace, &storage.metadata.name);
+    // The keys of a registered Storage open locations only for those who could have registered it, or by a grant of it.
+    let may_register = api.authorize(Verb::Create, &Storage::INFO, "", "").is_ok();
+    let shows_storage = |Storage { metadata, .. }: &Storage| {
+        if is_registered(metadata) {
+            may_register || grants.names_storage(namespace, &metadata.name)
+        } else {
+            sees_storages || grants.allows_storage(namespace, &metadata.name)
+        }
+    };
     let mut known = Known {
         clusters: by_name(select(objects, &Cluster::INFO.prefix(), shows_cluster).await?),
         storages: by_name(select(objects, &Storage::INFO.prefix(), shows_storage).await?),
@@ -211,10 +219,11 @@ async fn secrets(
     let mut values = SecretValues::default();
     for option in options {
         let secret = &option.value_from.secret_key_ref;
-        // A namespaced owner can use only its own namespace's Secrets. A Storage has none, so its reference names one.
+        // A Storage has no namespace, so its reference names one.
         let referenced_namespace =
             if secret.namespace.is_empty() { DEFAULT_NAMESPACE } else { secret.namespace.as_str() };
-        let namespace = if owner.namespace.is_empty() { referenced_namespace } else { owner.namespace.as_str() };
+        let is_as_named = owner.namespace.is_empty() || is_system_secret(owner, secret);
+        let namespace = if is_as_named { referenced_namespace } else { owner.namespace.as_str() };
         if secret.cluster.is_empty()
             && api.authorize(Verb::Get, &Secret::INFO, namespace, &secret.name).is_ok()
             && let Some(value) = objects.secret_value(namespace, &secret.name, &secret.key).await?

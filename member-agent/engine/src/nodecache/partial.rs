@@ -24,7 +24,6 @@ use fluvial_base::cache::range_end;
 use fluvial_base::poison::{IgnorePoison as _, Locked as _};
 use tokio::sync::{Notify, OwnedSemaphorePermit};
 
-pub(super) use self::checked::Purpose;
 use super::blocking::blocking;
 use super::checksums::Checksums;
 use super::config::{PARALLEL_RANGES, PART_BYTES, RANGE_BYTES};
@@ -37,6 +36,17 @@ use super::store::reservation::Reservation;
 use super::store::{Lease, PartialBytes};
 use crate::cached_file::mark_verified;
 use crate::engine::EngineError;
+
+/// Whom a range is for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Purpose {
+    /// A reader that uses the range as it is.
+    Range,
+    /// A reader that checks the digest of the whole file.
+    Download,
+    /// Another node, which checks the range itself if it must. No peer is asked for it.
+    Peer,
+}
 
 /// The maximum number of parts in one fetch.
 const RANGE_PARTS: usize = (RANGE_BYTES / PART_BYTES) as usize;

@@ -23,8 +23,7 @@ async fn process_reconnects_after_a_thousand_versions() {
     let mut seen: Vec<_> = (1..=1000).map(|number| version(number, &number.to_string())).collect();
     // Make the reconnection message as long as possible. Each version in it has either an owner or a directory mode,
     // and the owner takes more bytes, so give each the largest owner.
-    seen.iter_mut()
-        .for_each(|seen| seen.shown.owner = Some(Owner { uid: u32::MAX, gid: u32::MAX }));
+    seen.iter_mut().for_each(|seen| seen.shown.owner = Some(Owner { uid: u32::MAX, gid: u32::MAX }));
     let (process, agent) = UnixSeqpacket::pair().unwrap();
     let hello = FromMount::Hello {
         mount: "m".repeat(2048),

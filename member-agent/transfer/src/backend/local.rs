@@ -7,7 +7,6 @@
 mod acl;
 mod directory;
 mod files;
-mod groups;
 pub(super) mod in_place;
 mod losses;
 mod ownership;
@@ -33,12 +32,12 @@ use tokio::sync::mpsc;
 
 use self::files::{Inner, View, hash_range, mtime_of, read_range, tag_of};
 pub use self::files::{is_temporary, temporary_name};
-use self::groups::Groups;
 pub use self::threads::{blocking, on_one_thread};
 pub(crate) use self::walk::EXACT;
 use super::attributes::Attributes;
 use super::bucket::Bucket;
 use super::calls::Calls;
+use super::groups::{GroupLookup, Groups};
 use super::owners::{OwnerChange, Owners, Ownership, SetOwners};
 use super::relay::Relay;
 use super::selector::Selector;
@@ -281,8 +280,13 @@ impl Owners for LocalBackend {
         blocking(move || paths.iter().map(read).collect()).await
     }
 
-    fn as_local(&self) -> Option<&Self> {
-        Some(self)
+    fn group_lookup(&self) -> Option<GroupLookup> {
+        let inner = self.inner.clone();
+        Some(Arc::new(move |path| Ok(ownership::read(&inner, path)?.map(|found| (found.mode, found.gid)))))
+    }
+
+    fn groups(&self) -> Option<&Groups> {
+        Some(&self.inner.groups)
     }
 
     fn as_writable(&self) -> Option<&dyn SetOwners> {

@@ -4,7 +4,7 @@ use fluvial_base::manifest::RelativePath;
 use fluvial_macros::dyn_async;
 use serde::{Deserialize, Serialize};
 
-use super::local::LocalBackend;
+use super::groups::{GroupLookup, Groups};
 use super::types::Tag;
 use crate::TransferError;
 
@@ -39,8 +39,13 @@ pub trait Owners: Send + Sync {
     /// The ownership of each path; `None` for an entry that is gone or may not be looked up.
     async fn owners(&self, paths: &[RelativePath]) -> Result<Vec<Option<Ownership>>, TransferError>;
 
-    /// The tree, if it is a folder of this machine, whose numbers of users and groups are therefore valid here.
-    fn as_local(&self) -> Option<&LocalBackend> {
+    /// Looks up groups, if the tree is a folder of this machine, whose numbers of groups are therefore valid here.
+    fn group_lookup(&self) -> Option<GroupLookup> {
+        None
+    }
+
+    /// Where written entries get their groups from, if the tree is a folder of this machine.
+    fn groups(&self) -> Option<&Groups> {
         None
     }
 

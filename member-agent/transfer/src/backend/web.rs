@@ -13,13 +13,12 @@ use fluvial_base::file_report::ReportedFile;
 use fluvial_base::manifest::{Entry, File, RelativePath};
 use fluvial_macros::dyn_async;
 use futures::{StreamExt, stream};
-use percent_encoding::percent_decode_str;
 use reqwest::header::{self, HeaderMap};
 use reqwest::{Method, Response, StatusCode};
 use tokio::sync::{OnceCell, mpsc};
 use url::Url;
 
-use self::index::Child;
+use self::index::{Child, decoded};
 use super::readonly::Source;
 use super::selector::Selector;
 use super::skipped::SkipLog;
@@ -280,7 +279,11 @@ impl Web {
     }
 
     /// Returns the directories and files linked from an index page. Links that cannot be followed go to `skipped`.
-    async fn index(&self, directory: &RelativePath, skipped: &SkipLog) -> Result<(Vec<RelativePath>, Vec<RelativePath>), TransferError> {
+    async fn index(
+        &self,
+        directory: &RelativePath,
+        skipped: &SkipLog,
+    ) -> Result<(Vec<RelativePath>, Vec<RelativePath>), TransferError> {
         let mut url = self.url.clone();
         url.path_segments_mut()
             .map_err(|()| self.bad_entry(directory.as_str(), "it has no URL"))?
@@ -315,11 +318,6 @@ impl Web {
         }
         Ok((directories, files))
     }
-}
-
-/// Percent-decodes a URL segment.
-fn decoded(part: &str) -> String {
-    percent_decode_str(part).decode_utf8_lossy().into_owned()
 }
 
 fn length_of(headers: &HeaderMap) -> Option<u64> {

@@ -127,6 +127,15 @@ CREATE TABLE IF NOT EXISTS mirrors (
     CREATE TABLE IF NOT EXISTS disks (mount_point TEXT PRIMARY KEY, file_system TEXT NOT NULL) WITHOUT ROWID;
     CREATE TABLE IF NOT EXISTS series (name TEXT PRIMARY KEY, job TEXT NOT NULL, finished INTEGER NOT NULL) WITHOUT ROWID;";
 
+/// The table of [`displaced`].
+const DISPLACED: &str = "
+CREATE TABLE IF NOT EXISTS displaced (
+  area TEXT NOT NULL, key BLOB NOT NULL, run INTEGER NOT NULL, path TEXT NOT NULL, kind INTEGER NOT NULL,
+  size INTEGER NOT NULL, mtime INTEGER NOT NULL, mode INTEGER NOT NULL, target TEXT NOT NULL, digest BLOB,
+  time INTEGER NOT NULL, PRIMARY KEY (area, key, run)
+) WITHOUT ROWID;
+CREATE INDEX IF NOT EXISTS displaced_by_digest ON displaced (area, digest);";
+
 /// The tables with rows for single files.
 const FILE_TABLES: [&str; 6] = ["files", "uploads", "parts", "intents", "replaced", "losses"];
 
@@ -145,7 +154,7 @@ impl Journal {
             let connection = CheckedDatabase::open(&file, Durability::Full)?;
             connection.execute_batch(SCHEMA)?;
             connection.execute_batch(outcomes::SCHEMA)?;
-            connection.execute_batch(displaced::SCHEMA)?;
+            connection.execute_batch(DISPLACED)?;
             Ok(connection)
         };
         let connection = open().map_err(|source| TransferError::Journal {

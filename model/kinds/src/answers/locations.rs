@@ -11,7 +11,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::kinds::copyrule::RulePlan;
-use crate::kinds::{Dataset, StorageRef};
+use crate::kinds::core::SYSTEM_NAMESPACE;
+use crate::kinds::{Dataset, SecretKeySelector, StorageRef};
 use crate::meta::ObjectMeta;
 use crate::uri::Uri;
 
@@ -39,6 +40,19 @@ pub const OPTIONS_OF: &str = "fluvial.io/options-of";
 /// for that location may then change it.
 pub fn is_registered(meta: &ObjectMeta) -> bool {
     meta.labels.contains_key(REGISTERED)
+}
+
+/// Whether a reference is to the dataset's own Secret in the system namespace, which the users of its namespace cannot
+/// read. That counts only while the dataset has the source that an administrator has given it.
+pub fn is_system_secret(dataset: &ObjectMeta, reference: &SecretKeySelector) -> bool {
+    dataset.trusted() == Some(true)
+        && reference.namespace == SYSTEM_NAMESPACE
+        && reference.name == system_secret_name(&dataset.namespace, &dataset.name)
+}
+
+/// The name of the Secret in the system namespace that holds a dataset's keys.
+pub fn system_secret_name(namespace: &str, dataset: &str) -> String {
+    format!("{namespace}.{dataset}-options")
 }
 
 /// Whether agents read a dataset's tables and README. An annotation decides, if it is set.

@@ -117,7 +117,7 @@ pub fn of(dataset: &Dataset, status: &DatasetStatus, change: Change<'_>) -> Loss
     // The files that an archive has retained belong to no version that it keeps.
     if let Change::RemoveCopies(copies) = change {
         for copy in copies.iter().filter(|copy| copy.state != CopyState::Removing && !is_missing(copy)) {
-            if let Some(retained) = copy.account.as_ref().map(|account| account.counts.retained).filter(|n| *n > 0) {
+            if let retained @ 1.. = copy.archived_files() {
                 let files = count(retained, "file", "files");
                 let name = &dataset.metadata.name;
                 loss.lost.0.push(format!("{name}'s archive ({files} that the source has lost, in {})", copy.storage));
@@ -291,7 +291,7 @@ mod tests {
     #[test]
     fn copies_lose_what_no_readable_source_and_no_other_copy_has() {
         let none = &json!({});
-        let away = &json!({ "sourceOutage": outage("Unreachable") });
+        let away = &json!({ "sourceAbsence": outage("Unreachable") });
         let (tagged, point) =
             (&json!({ "tags": ["v1"] }), &json!({ "restorePoint": { "supersededTime": "2026-01-01T00:00:00Z" } }));
         let (keeps, outdated) = (&json!({ "kept": ["one"] }), &json!({ "root": "one" }));
@@ -340,7 +340,7 @@ mod tests {
     fn a_cache_is_the_last_copy_while_the_source_is_away_unless_it_is_away_too() {
         for (cluster, expected) in [("a", ""), ("b", "d@2 (3 files, 9 B, in the cache of b)")] {
             let versions = [&json!({}), &json!({ "cachedIn": [cluster] })];
-            let dataset = dataset(versions, &json!({ "sourceOutage": outage("Unreachable") }));
+            let dataset = dataset(versions, &json!({ "sourceAbsence": outage("Unreachable") }));
             assert_eq!(lost(&dataset, Change::DeleteDataset), expected);
         }
     }

@@ -393,7 +393,9 @@ fn is_reserved(state: &State<'_>, request: &Request, storage: &Storage) -> bool 
     let name = &storage.metadata.name;
     let is_used = state.protection.rules.iter().any(|known| known.storages.contains(name))
         || state.mirror(name).is_some_and(|copy| !copy.rule.is_empty());
-    is_registered(&storage.metadata) && !request.spec.storages.asks_for(&storage.metadata) && !is_used
+    let is_asked_for =
+        request.spec.storages.asks_for(&storage.metadata) && request.scope(&state.inputs).may_use_registered(name);
+    is_registered(&storage.metadata) && !is_asked_for && !is_used
 }
 
 /// Why a Storage cannot take a new copy now.

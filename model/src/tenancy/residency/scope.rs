@@ -52,21 +52,30 @@ impl<'a> Scope<'a> {
         self.grants.allows_hubs(self.namespace, labels, ends) || self.is_unbound()
     }
 
-    /// Whether a Placement may put a cache in this cluster. Without a grant the Placement must name the cluster, so
-    /// that it does not spread everywhere when the last grant is deleted.
-    pub fn may_place(&self, cluster: &str, is_named: bool) -> bool {
-        self.grants.allows_cluster(self.namespace, cluster) || (is_named && self.is_unbound())
+    /// Whether the object may put data in a place without a grant. A team's object must name the place, so that it does
+    /// not spread everywhere when the team's last grant is deleted. An administrator's own work in `default` need not.
+    fn needs_no_grant(&self, is_named: bool) -> bool {
+        self.is_unbound() && (is_named || self.namespace == "default")
     }
 
-    /// Why a CopyRule or the drain of a Storage must not put a copy in `storage`; `None` if it may. `is_named` has the
-    /// same effect as in [`Self::may_place`].
+    /// Whether a Placement may put a cache in this cluster.
+    pub fn may_place(&self, cluster: &str, is_named: bool) -> bool {
+        self.grants.allows_cluster(self.namespace, cluster) || self.needs_no_grant(is_named)
+    }
+
+    /// Why a CopyRule or the drain of a Storage must not put a copy in `storage`; `None` if it may.
     pub(crate) fn copy_refusal(&self, storage: &Storage, is_named: bool) -> Option<String> {
-        if self.grants.is_open() || (is_named && self.is_unbound()) {
+        if self.grants.is_open() || self.needs_no_grant(is_named) {
             return None;
         }
         let mut needs = vec![Need::Storage(storage.metadata.name.clone())];
         needs.extend(storage.is_local().then(|| Need::Cluster(storage.spec.cluster.clone())));
         self.lacks(&needs)
+    }
+
+    /// Whether the object may begin to use a Storage that was registered for somebody's command.
+    pub(crate) fn may_use_registered(&self, storage: &str) -> bool {
+        self.trusted != Some(false) || self.grants.names_storage(self.namespace, storage)
     }
 
     /// Returns a refusal to write to the dataset if it was cut over to a Storage that is not granted, and otherwise

@@ -8,24 +8,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::Partial;
+use super::{Partial, Purpose};
 use crate::engine::EngineError;
 use crate::nodecache::blocking::blocking;
 use crate::nodecache::config::PART_BYTES;
 
 /// The name under which all readers of a partial file share the work of computing its hashes.
 const PLACE: &str = "the cache";
-
-/// Whom a range is for.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(in crate::nodecache) enum Purpose {
-    /// A reader that uses the range as it is.
-    Range,
-    /// A reader that checks the digest of the whole file.
-    Download,
-    /// Another node, which checks the range itself if it must. No peer is asked for it.
-    Peer,
-}
 
 impl Partial {
     /// Checks the parts of a range that has been fetched. A damaged part is fetched again from a location that has it

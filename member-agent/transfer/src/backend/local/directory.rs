@@ -19,8 +19,8 @@ use nix::sys::stat::{Mode, mkdirat};
 use nix::unistd::{UnlinkatFlags, geteuid, linkat, symlinkat, unlinkat};
 
 use super::files::{Inner, mtime_of, tag_of, temporary_name};
-use super::groups::Groups;
 use super::write;
+use crate::backend::groups::Groups;
 use crate::backend::types::{Tag, Written, written_mode};
 
 /// Held while a directory's mode is changed, so that one thread never takes another's temporary mode for the real one.

@@ -10,10 +10,10 @@ use fluvial_base::manifest::RelativePath;
 use nix::errno::Errno;
 use nix::unistd::{Whence, lseek64};
 
-use super::groups::Groups;
 use crate::TransferError;
 use crate::access::protected::{self, Protected};
 use crate::backend::calls::Calls;
+use crate::backend::groups::Groups;
 use crate::backend::selector::Selector;
 use crate::backend::skipped::SkipLog;
 use crate::backend::types::{PROBE, TEMPORARY, Tag, is_hex};

@@ -277,7 +277,8 @@ impl Reader for InPlace {
 impl StorageBackend for InPlace {
     async fn set_directory_mode(&self, path: &RelativePath, mode: u32) -> Result<(), TransferError> {
         let groups = self.tree.inner.groups.clone();
-        self.run("set mode", path, move |root, path| Directory::open(root, path, false)?.set_mode(&groups, path, mode)).await
+        self.run("set mode", path, move |root, path| Directory::open(root, path, false)?.set_mode(&groups, path, mode))
+            .await
     }
 
     fn part_limits(&self) -> PartLimits {

@@ -6,9 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use html5gum::{Token, Tokenizer, naive_next_state};
+use percent_encoding::percent_decode_str;
 use url::Url;
-
-use super::decoded;
 
 const HAS_QUERY: &str = "the index page links to it only with a query";
 const ONLY_BELOW: &str = "the index page links to something in this directory, but not to the directory";
@@ -26,6 +25,11 @@ pub(super) struct Child {
 struct Link {
     element: Vec<u8>,
     href: String,
+}
+
+/// Percent-decodes a URL segment.
+pub(super) fn decoded(part: &str) -> String {
+    percent_decode_str(part).decode_utf8_lossy().into_owned()
 }
 
 /// The links of a page, without those in comments and scripts.

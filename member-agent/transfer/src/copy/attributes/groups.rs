@@ -4,29 +4,33 @@ use fluvial_base::file_report::{FileReason, ReportedFile};
 use fluvial_base::manifest::RelativePath;
 
 use crate::TransferError;
-use crate::backend::local::LocalBackend;
+use crate::backend::owners::Owners;
 use crate::backend::{Reader, StorageBackend};
 use crate::copy::state::pass::Pass;
 use crate::kept::KeptVersion;
 use crate::records::listing::OpenMount;
 
-/// The folder of this machine that a backend reads, if any.
-fn folder_of(backend: &dyn Reader) -> Option<&LocalBackend> {
-    KeptVersion::behind(backend).map_or(backend, KeptVersion::copy).as_owners()?.as_local()
+fn owners_of(backend: &dyn Reader) -> Option<&dyn Owners> {
+    KeptVersion::behind(backend).map_or(backend, KeptVersion::copy).as_owners()
 }
 
 /// Tells a target that is a folder where its entries come from.
 pub(crate) fn follow(sources: &[OpenMount], target: &dyn StorageBackend) {
-    if let Some(folder) = folder_of(target) {
-        folder.take_groups_from(sources.iter().map(|mount| (&mount.path, folder_of(&*mount.backend))));
+    if let Some(groups) = owners_of(target).and_then(Owners::groups) {
+        let of_source =
+            |mount: &OpenMount| (mount.path.clone(), owners_of(&*mount.backend).and_then(Owners::group_lookup));
+        groups.take_from(sources.iter().map(of_source).collect());
     }
 }
 
 impl Pass {
     /// Reports an entry that has just been written, if it could not get its source's group.
     pub(crate) fn report_lost_group(&self, path: &RelativePath) -> Result<(), TransferError> {
-        let Some(group) = folder_of(&*self.target).and_then(|folder| folder.take_lost_group(path)) else { return Ok(()) };
-        let message = format!("the agent may not give it the group {group}, so its group has no more rights than others");
+        let Some(group) = owners_of(&*self.target).and_then(|owners| owners.groups()?.take_lost(path)) else {
+            return Ok(());
+        };
+        let message =
+            format!("the agent may not give it the group {group}, so its group has no more rights than others");
         let name = if path.is_root() { "." } else { path.as_str() };
         self.listing.report(&ReportedFile::new(name, FileReason::MetadataDropped, message))
     }

@@ -552,7 +552,12 @@ impl Writer {
     }
 
     /// Records the target's symlink as done if it equals the source's `link`. Returns whether it does.
-    pub(crate) async fn keep_link(&self, row: &Listed, link: &Entry, candidates: &Candidates) -> Result<bool, FileError> {
+    pub(crate) async fn keep_link(
+        &self,
+        row: &Listed,
+        link: &Entry,
+        candidates: &Candidates,
+    ) -> Result<bool, FileError> {
         if candidates.target_row.is_none() || self.pass.job.mode == Mode::Create {
             return Ok(false);
         }

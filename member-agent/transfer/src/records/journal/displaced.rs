@@ -9,14 +9,6 @@ use super::{Journal, SERIES_SECONDS};
 use crate::TransferError;
 use crate::records::listing::{PAGE, columns, entry_at, path_at};
 
-pub(super) const SCHEMA: &str = "
-CREATE TABLE IF NOT EXISTS displaced (
-  area TEXT NOT NULL, key BLOB NOT NULL, run INTEGER NOT NULL, path TEXT NOT NULL, kind INTEGER NOT NULL,
-  size INTEGER NOT NULL, mtime INTEGER NOT NULL, mode INTEGER NOT NULL, target TEXT NOT NULL, digest BLOB,
-  time INTEGER NOT NULL, PRIMARY KEY (area, key, run)
-) WITHOUT ROWID;
-CREATE INDEX IF NOT EXISTS displaced_by_digest ON displaced (area, digest);";
-
 impl Journal {
     /// Forgets the runs up to `recorded`, which the hub has, and returns the numbers of the later ones in order.
     ///

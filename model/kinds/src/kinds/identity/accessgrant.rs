@@ -84,7 +84,7 @@ pub struct GrantedPath {
 pub struct AccessGrantStatus {}
 
 impl AccessGrant {
-    /// The grant [`OPEN`], as it is created for a new fleet.
+    /// The grant [`OPEN`], as it is created for a fleet whose teams are not separate.
     pub fn open() -> Self {
         let all = || vec![ALL.to_owned()];
         let spec = AccessGrantSpec {

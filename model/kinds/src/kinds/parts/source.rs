@@ -25,7 +25,8 @@ pub struct SecretKeySelector {
     pub name: String,
     #[serde(default)]
     pub key: String,
-    /// The Secret's namespace; `default` if empty. It applies only if the referring object has no namespace of its own.
+    /// The Secret's namespace; `default` if empty. It applies only if the referring object has no namespace of its own,
+    /// and to the Secret `NAMESPACE.NAME-options` in `fluvial-system` of an administrator's dataset.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub namespace: String,
     /// The cluster whose API server stores the Secret; only its agent reads it. If empty, the hub stores it.

@@ -8,8 +8,10 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use clap::Args;
+use fluvial_kinds::kinds::core::SYSTEM_NAMESPACE;
 use fluvial_kinds::kinds::dataset::annotations;
 use fluvial_kinds::kinds::{CopyRule, Dataset, DatasetMount, Mount, OPERATIONS, Placement};
+use fluvial_kinds::locations::{is_system_secret, system_secret_name};
 use fluvial_kinds::meta::{DESCRIPTION, LAST_APPLIED, OWNER, ObjectMeta};
 use fluvial_kinds::resource::{KindInfo, Resource as _};
 use http::Method;
@@ -23,7 +25,7 @@ use super::share::Shares;
 use crate::args::{Namespace, duration};
 use crate::client::{self, JSON, MERGE_PATCH};
 use crate::commands::common::operation;
-use crate::commands::common::options::{self, Options};
+use crate::commands::common::options::{self, Options, OptionsSecret};
 use crate::commands::objects::delete;
 use crate::kinds::in_path;
 use crate::{objects, output};
@@ -212,9 +214,19 @@ pub(super) async fn rename(client: &Client, Rename { name, new_name, namespace }
     new_dataset.metadata.annotations.remove(annotations::DIGESTS_REQUESTED);
 
     // Copy the secret options into a Secret for the new name, and point the spec's references at it.
-    let old_secret = options_secret(namespace, &name, BTreeMap::new());
+    let mut keys = old_dataset.spec.mounts.iter().flat_map(|mount| &mount.encrypt_options);
+    let has_system_secret =
+        keys.any(|option| is_system_secret(&old_dataset.metadata, &option.value_from.secret_key_ref));
+    let secret_of = |name: &str, values| {
+        if has_system_secret {
+            OptionsSecret::new(SYSTEM_NAMESPACE, system_secret_name(namespace, name), format!("dataset.{name}"), values)
+        } else {
+            options_secret(namespace, name, values)
+        }
+    };
+    let old_secret = secret_of(&name, BTreeMap::new());
     let secret_values = old_secret.stored(client).await?;
-    let new_secret = options_secret(namespace, &new_name, secret_values.clone());
+    let new_secret = secret_of(&new_name, secret_values.clone());
     let mount_options = new_dataset.spec.mounts.iter_mut().flat_map(|mount| &mut mount.encrypt_options);
     for option in mount_options.chain(&mut new_dataset.spec.shared_encrypt_options) {
         let reference = &mut option.value_from.secret_key_ref;

@@ -211,7 +211,8 @@ mod tests {
     #[test]
     fn three_options_select_another_action() {
         let verify = VerifyOptions::default();
-        let cutover = CutoverOptions::default();
+        let mirror = MirrorOptions { keep_seconds: 7 * 24 * 3600, ..MirrorOptions::default() };
+        let cutover = CutoverOptions { mirror, ..CutoverOptions::default() };
         for (fields, action) in [
             (json!({}), MigrateAction::Copy),
             (json!({ "mode": "verify" }), MigrateAction::Verify(verify)),

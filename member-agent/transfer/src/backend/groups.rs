@@ -14,17 +14,17 @@ use fluvial_base::modes::for_any_group;
 use fluvial_base::poison::Locked as _;
 use nix::libc::S_IFMT;
 
-use super::files::Inner;
-use super::{LocalBackend, ownership};
+/// Looks up the mode, with its type bits, and the group of an entry in a folder of this machine.
+pub type GroupLookup = Arc<dyn Fn(&RelativePath) -> io::Result<Option<(u32, u32)>> + Send + Sync>;
 
 /// Where the entries of a target get their groups from. Clones share their state.
 #[derive(Clone, Default)]
-pub(super) struct Groups(Arc<Mutex<State>>);
+pub struct Groups(Arc<Mutex<State>>);
 
 #[derive(Default)]
 struct State {
-    /// The path of each source in the target, and its folder if it is one of this machine.
-    sources: Vec<(RelativePath, Option<Arc<Inner>>)>,
+    /// The path of each source in the target, and its groups if it is a folder of this machine.
+    sources: Vec<(RelativePath, Option<GroupLookup>)>,
     /// The groups that entries could not be given, until they are reported.
     lost: HashMap<RelativePath, u32>,
 }
@@ -39,9 +39,9 @@ impl Groups {
         let holders = state.sources.iter().filter_map(|(top, folder)| Some((path.strip_prefix(top)?, folder.clone())));
         let innermost = holders.min_by_key(|(below, _)| below.as_str().len());
         drop(state);
-        let Some((below, Some(folder))) = innermost else { return Ok(None) };
-        let source = ownership::read(&folder, &below)?.filter(|source| source.mode & S_IFMT == entry.mode() & S_IFMT);
-        Ok(source.map(|source| source.gid).filter(|group| *group != entry.gid()))
+        let Some((below, Some(look_up))) = innermost else { return Ok(None) };
+        let source = look_up(&below)?.filter(|(source_mode, _)| source_mode & S_IFMT == entry.mode() & S_IFMT);
+        Ok(source.map(|(_, group)| group).filter(|group| *group != entry.gid()))
     }
 
     /// Gives the open `entry` at `path` the group that `mode` is meant for, and returns the mode that it may then have.
@@ -62,18 +62,14 @@ impl Groups {
     pub(super) fn give_file(&self, path: &RelativePath, out: &FsFile, file: &File) -> io::Result<File> {
         Ok(File { mode: self.give(path, out, file.mode)?, ..*file })
     }
-}
 
-impl LocalBackend {
-    /// Makes the entries that are written from now on take their groups from `sources`. Each has its path in this
-    /// directory, and its folder if it is one of this machine.
-    pub(crate) fn take_groups_from<'a>(&self, sources: impl Iterator<Item = (&'a RelativePath, Option<&'a Self>)>) {
-        let sources = sources.map(|(top, folder)| (top.clone(), folder.map(|folder| folder.inner.clone()))).collect();
-        *self.inner.groups.0.locked() = State { sources, lost: HashMap::new() };
+    /// Makes the entries that are written from now on take their groups from `sources`, each with its path in the target.
+    pub(crate) fn take_from(&self, sources: Vec<(RelativePath, Option<GroupLookup>)>) {
+        *self.0.locked() = State { sources, lost: HashMap::new() };
     }
 
     /// Returns, once, the group that the entry at `path` could not be given when it was written.
-    pub(crate) fn take_lost_group(&self, path: &RelativePath) -> Option<u32> {
-        self.inner.groups.0.locked().lost.remove(path)
+    pub(crate) fn take_lost(&self, path: &RelativePath) -> Option<u32> {
+        self.0.locked().lost.remove(path)
     }
 }

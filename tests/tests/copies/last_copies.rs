@@ -1,0 +1,120 @@
+//! The last bytes of anything go only with consent, and nothing claims bytes that are gone.
+
+use std::fs;
+use std::path::PathBuf;
+
+use fluvial_tests::federation::{Api, DEADLINE, Up};
+use fluvial_tests::wait::wait_for;
+
+use super::sync::run;
+
+/// Starts a fleet with the dataset `d`, which has two files, and the Storage `disk`. Returns the dataset's folder too.
+fn fleet() -> (Up, PathBuf) {
+    let up = Up::start(1, &["a"]);
+    let source = up.folder().join("source");
+    fs::create_dir(&source).unwrap();
+    ["one", "two"].into_iter().for_each(|name| fs::write(source.join(name), "first").unwrap());
+    up.api.path_dataset("d", &source);
+    up.api.path_storage("disk", "a", &up.folder().join("disk"));
+    (up, source)
+}
+
+#[track_caller]
+fn assert_kubectl_refuses(api: &Api, kind: &str, name: &str, loss: &str) {
+    let refusal = api.kubectl(&["delete", kind, name]).unwrap_err();
+    assert!(refusal.contains(&format!("would lose the last copy of {loss}")), "{refusal}");
+    assert!(api.get(kind, name).is_some());
+}
+
+// Promise: protection/allow-loss
+// Promise: protection/unreadable
+#[test]
+fn the_only_copy_of_a_source_that_has_just_vanished_needs_consent() {
+    let (up, source) = fleet();
+    let api = &up.api;
+    run(api, "sync d --to disk --wait", 0, "");
+    api.kubectl(&["delete", "storage", "disk", "--dry-run=server"]).unwrap();
+    fs::remove_dir_all(source).unwrap();
+    let loss = "d@1 (2 files, 10 B, in disk)";
+    assert_kubectl_refuses(api, "storage", "disk", loss);
+    run(api, "delete dataset d --remove-copies", 1, loss);
+    assert!(up.folder().join("disk/d/one").exists());
+    run(api, "delete dataset d --remove-copies --allow-loss", 0, "deleted");
+    assert!(!up.folder().join("disk/d/one").exists());
+}
+
+// Promise: clusters/last-cache
+#[test]
+fn neither_kubectl_nor_an_expiry_drops_the_last_cache() {
+    let (up, source) = fleet();
+    let api = &up.api;
+    run(api, "placement create kept --dataset d@1 --cluster a --wait", 0, "");
+    fs::write(source.join("one"), "a later result").unwrap();
+    let loss = "d@1 (2 files, 10 B, in the cache of a)";
+    assert_kubectl_refuses(api, "placement", "kept", loss);
+    assert_kubectl_refuses(api, "dataset", "d", loss);
+
+    let expire = r#"{"spec":{"expiresAt":"2020-01-01T00:00:00Z"}}"#;
+    api.kubectl(&["patch", "placement", "kept", "--type=merge", "-p", expire]).unwrap();
+    api.wait_until("placement", "kept", "/status", |status| status.to_string().contains("Expired"));
+    // The rescan shows that the hub has planned the dataset since the expiry.
+    fs::write(source.join("two"), "a later result").unwrap();
+    run(api, "dataset rescan d", 0, "");
+    assert_eq!(api.run("dataset cat d@1:one"), "first");
+    assert_kubectl_refuses(api, "placement", "kept", loss);
+    api.kubectl(&["annotate", "placement", "kept", "fluvial.io/allow-loss=true"]).unwrap();
+    api.kubectl(&["delete", "placement", "kept"]).unwrap();
+}
+
+// Promise: protection/belongings
+#[test]
+fn a_new_dataset_inherits_no_cache_rule_or_follower_of_a_deleted_one() {
+    let (up, source) = fleet();
+    let api = &up.api;
+    api.path_dataset("other", &source);
+    api.path_storage("second", "a", &up.folder().join("second"));
+    run(api, "placement create own --dataset d --cluster a --wait", 0, "");
+    run(api, "placement create both --dataset d --dataset other --cluster a --wait", 0, "");
+    run(api, "protect d --to disk --name safe --wait", 0, "");
+    run(api, "sync d --to second --follow --name live --wait", 0, "");
+    run(api, "delete dataset d --keep-copies", 0, "follower live, rule safe, placement own");
+    wait_for(DEADLINE, "the dataset's objects to go", || {
+        let objects = [("placement", "own"), ("copyrule", "safe"), ("datamigrate", "live")];
+        objects.into_iter().find(|(kind, name)| api.get(kind, name).is_some()).map_or(Ok(()), Err)
+    });
+    assert_eq!(api.get("placement", "both").unwrap()["spec"]["datasets"]["names"], serde_json::json!(["other"]));
+}
+
+// Promise: backups/source-gone
+#[test]
+fn a_backup_fails_without_its_source() {
+    let (up, source) = fleet();
+    let api = &up.api;
+    run(
+        api,
+        &format!("repository create vault --cluster a --uri {}/vault --password word", up.folder().display()),
+        0,
+        "",
+    );
+    run(api, "sync d --to disk --wait", 0, "");
+    fs::remove_dir_all(source).unwrap();
+    run(api, "backup d --repository vault --wait", 1, "SourceUnreadable");
+    assert_eq!(fs::read_dir(up.folder().join("vault/snapshots")).map_or(0, Iterator::count), 0);
+    run(api, "backup d --repository vault --wait --allow-stale", 0, "");
+}
+
+// Promise: sync/not-kept
+#[test]
+fn a_tag_says_that_bytes_are_kept_only_after_it_has_counted_them() {
+    let (up, _) = fleet();
+    let api = &up.api;
+    run(api, "dataset tag d bare", 1, "nothing would keep the bytes of version 1");
+    run(api, "sync d --to disk --wait", 0, "");
+    fs::remove_file(up.folder().join("disk/d/one")).unwrap();
+    run(api, "dataset tag d partial", 1, "it has 1 of 2 files");
+    fs::remove_dir_all(up.folder().join("disk/d")).unwrap();
+    run(api, "dataset tag d gone", 1, "its files are gone");
+    assert_eq!(api.query("select tags from versions").unwrap()[0]["tags"], "[]");
+    run(api, "sync d --to disk --wait", 0, "");
+    run(api, "dataset tag d whole", 0, "kept in disk");
+}
