@@ -161,8 +161,8 @@ impl Held {
         Ok(first_seen.clone())
     }
 
-    /// Fails if a lock other than ours, `own_lock_name`, conflicts with the one we want. A conflicting lock that its
-    /// holder has abandoned is removed instead.
+    /// Fails if a lock other than ours, `own_lock_name`, conflicts with the one we want. A lock that its holder has
+    /// abandoned is removed instead.
     fn check_conflicts(&self, own_lock_name: &str) -> Result<(), BackupError> {
         let backend = || self.files.backend().to_owned();
         for (name, first_seen) in self.watch()?.into_iter().filter(|(name, _)| name != own_lock_name) {
@@ -175,14 +175,15 @@ impl Held {
             let Some(holder) = self.cipher.decrypt_json::<Holder>(&encrypted) else {
                 return Err(BackupError::Damaged { backend: backend(), what: format!("lock {name} cannot be read") });
             };
-            if !self.exclusive && !holder.exclusive {
-                continue;
-            }
             let is_held = HELD.locked().contains(&name);
-            if !holder.has_abandoned(is_held, Timestamp::now(), first_seen.elapsed()) {
+            let conflicts = self.exclusive || holder.exclusive;
+            // A lock that is not in the way goes only if its process is seen to have ended, and never for its age.
+            let seen_for = if conflicts { first_seen.elapsed() } else { Duration::ZERO };
+            if holder.has_abandoned(is_held, Timestamp::now(), seen_for) {
+                self.files.remove(RepositoryPath::In(Folder::Locks, &name))?;
+            } else if conflicts {
                 return Err(BackupError::Locked { backend: backend(), holder: holder.describe() });
             }
-            self.files.remove(RepositoryPath::In(Folder::Locks, &name))?;
         }
         Ok(())
     }

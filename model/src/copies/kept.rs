@@ -43,6 +43,17 @@ pub(crate) fn is_requested(status: &DatasetStatus, copy: &DatasetCopy, root: &st
     status.versions.iter().any(|version| version.root == root && last_copy::duty(status, copy, version).is_some())
 }
 
+/// Whether a copy keeps the version with this root only so that a sync can be undone.
+pub(crate) fn is_only_for_undoing(status: &DatasetStatus, copy: &DatasetCopy, root: &str) -> bool {
+    let mut versions = status.versions.iter().filter(|version| version.root == root && !version.is_protected());
+    versions.any(|version| last_copy::duty(status, copy, version) == Some(last_copy::Duty::RestorePoint))
+}
+
+/// Whether a copy keeps versions for more than undoing syncs, such as tagged ones. No other work may then write to it.
+pub(crate) fn has_lasting_versions(status: Option<&DatasetStatus>, copy: &DatasetCopy) -> bool {
+    copy.kept.iter().any(|root| !status.is_some_and(|status| is_only_for_undoing(status, copy, root)))
+}
+
 /// Whether `root` is that of the current version, or of the version that becomes current when a rollback ends.
 pub(crate) fn is_latest(status: &DatasetStatus, root: &str) -> bool {
     status.root.as_deref() == Some(root)

@@ -119,7 +119,7 @@ pub fn of_dataset(dataset: &Dataset, storages: &BTreeMap<String, Storage>) -> Ve
             found_at: None,
             gives_way: gives_way(dataset)
                 && dataset_copy.mirror
-                && dataset_copy.kept.is_empty()
+                && !super::kept::has_lasting_versions(dataset.status.as_ref(), dataset_copy)
                 && dataset_copy.rule.is_empty(),
         })
     };

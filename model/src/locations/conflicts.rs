@@ -8,6 +8,7 @@ use super::other_work::{self, OtherWork};
 use super::paths::{are_nested, argument};
 use super::source;
 use super::stored::{Stored, mirror_at, mirrors_beside, source_at};
+use crate::copies::kept::has_lasting_versions;
 use crate::copies::overlaps::{self, Target};
 use crate::kinds::{CopyState, DataMigrate, Dataset, DatasetCopy, Storage};
 use crate::routing::route;
@@ -123,16 +124,17 @@ pub(super) fn copy_to_continue<'a>(
     let take_over_hint = if inputs.sync.is_some() { "add --take-over" } else { "first sync to it with --take-over" };
     let is_empty =
         (copy.files == 0 && !copy.root.is_empty()) || copy.outage.as_ref().is_some_and(|outage| outage.is_missing());
+    let keeps_versions = has_lasting_versions(owner.status.as_ref(), copy);
     // Without --take-over, the command continues only a copy that keeps no versions, and that is either empty or a
     // copy of the same source.
     if inputs.takes_over() {
         Ok(Some((owner, copy)))
-    } else if !copy.kept.is_empty() && (source_location(inputs).is_none() || !source::is_exclusive(inputs, owner)) {
+    } else if keeps_versions && (source_location(inputs).is_none() || !source::is_exclusive(inputs, owner)) {
         Err(format!("{uri} keeps tagged versions of {owner_text}; to give them up there, {take_over_hint}").into())
-    } else if copy.kept.is_empty() && (differences.is_some() || is_empty) {
+    } else if !keeps_versions && (differences.is_some() || is_empty) {
         Ok(Some((owner, copy)))
     } else {
-        let can_share = inputs.sync.is_some() && copy.kept.is_empty();
+        let can_share = inputs.sync.is_some() && !keeps_versions;
         let no_delete_hint =
             if can_share { "; to keep those whose names this source lacks, add --no-delete" } else { "" };
         Err(format!(
@@ -152,7 +154,8 @@ pub(super) fn absorbed_copies<'a>(
 ) -> Vec<(&'a Dataset, &'a DatasetCopy)> {
     let idle_copy = |other: &'a Dataset| {
         let copy = mirror_at(inputs, other, target)?;
-        (copy.kept.is_empty() && other_work::on_copy(inputs, other, copy).is_none()).then_some((other, copy))
+        (!has_lasting_versions(other.status.as_ref(), copy) && other_work::on_copy(inputs, other, copy).is_none())
+            .then_some((other, copy))
     };
     others(inputs, owner)
         .into_iter()

@@ -11,8 +11,10 @@ use super::other_work::{self, OtherWork};
 use super::stored::{SKIP_UNSUPPORTED, Stored, mirror_at, mirror_of_file, source_at};
 use super::{conflicts, paths, source, target};
 use crate::backends::FILE_NAME_OPTION;
-use crate::copies::copy_state;
+use crate::copies::versions::restore_points;
+use crate::copies::{copy_state, kept};
 use crate::display::human_duration;
+use crate::kinds::dataset::history::Version;
 use crate::kinds::dataset::reference::split_reference;
 use crate::kinds::{DataMigrate, Dataset, DatasetCopy, DatasetRef, MigrateMode, Storage, StorageRef};
 use crate::names::printable;
@@ -239,11 +241,17 @@ pub fn hand_over(
     storage: &Storage,
 ) -> bool {
     let changes_dataset = old_owner.is_some();
-    let copies = &mut old_owner.unwrap_or(&mut *new_owner).status.get_or_insert_default().homes;
-    let Some(index) = copies.iter().position(|copy| copy.id() == handover.copy && copy.keeping.pass.is_none()) else {
+    let old_status = old_owner.unwrap_or(&mut *new_owner).status.get_or_insert_default();
+    let Some(index) =
+        old_status.homes.iter().position(|copy| copy.id() == handover.copy && copy.keeping.pass.is_none())
+    else {
         return false;
     };
-    let mut copy = copies.remove(index);
+    let mut copy = old_status.homes.remove(index);
+    let is_undo_point = |version: &&Version| {
+        copy.kept.contains(&version.root) && kept::is_only_for_undoing(old_status, &copy, &version.root)
+    };
+    let undo_points: Vec<Version> = old_status.versions.iter().filter(is_undo_point).cloned().collect();
 
     // Another copy in the same directory takes over the files, so this record is simply dropped.
     if handover.is_absorbed {
@@ -257,7 +265,9 @@ pub fn hand_over(
         // The copy's root is kept because it still identifies the files that belong to the copy. It names no version of
         // the new dataset, so the copy no longer counts as Ready.
         copy_state::may_have_changed(&mut copy);
-        copy.kept.clear();
+        // The syncs so far can still be undone, through the new dataset.
+        copy.kept.retain(|root| undo_points.iter().any(|point| point.root == *root));
+        undo_points.iter().for_each(|point| restore_points::inherit(new_owner.status.get_or_insert_default(), point));
         copy.rule.clear();
         copy.claim.description = None;
         copy.claim.writing = None;

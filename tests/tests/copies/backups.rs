@@ -557,7 +557,8 @@ fn backup_looks_at_the_source_first_and_names_the_version_if_that_is_gone() {
     api.fluvial(&["sync", "tree", "--to=mirrors", "--path=train", "--wait", "--timeout=60s"]).unwrap();
     fs::write(up.folder().join("mirrors/train/foreign"), "theirs").unwrap();
     fs::remove_dir_all(&source).unwrap();
-    let status = &backup(api, "tree", "disk", "gone")["status"];
+    api.run("backup tree --repository disk --name gone --wait --allow-stale");
+    let status = &api.get("databackup", "gone").unwrap()["status"];
     let version = format!("took version {:.12} of 20", status["snapshot"]["root"].as_str().unwrap());
     assert!(status["message"].as_str().unwrap().contains(&version), "{status}");
     assert_eq!(status["snapshot"]["files"], 3);

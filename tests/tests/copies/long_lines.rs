@@ -43,7 +43,7 @@ fn parallelism_bounds_the_connections_and_a_change_costs_seven_requests() {
     up.api.until_described("d");
     store.take_requests();
     fs::write(up.folder().join("source/7"), "changed").unwrap();
-    up.api.fluvial(&["sync", "d", "--to=far", "--wait"]).unwrap();
+    up.api.fluvial(&["sync", "d", "--to=far", "--wait", "--keep=0"]).unwrap();
     up.api.until_described("d");
     // Besides writing the changed file, the sync reads and writes the copy's ownership record, and lists and writes its
     // description.

@@ -71,7 +71,8 @@ fn a_notification_costs_its_keys_at_the_source_and_at_a_followed_mirror() {
     let create = ["storage", "create", "far", "--cluster=a", "--uri=s3://copies", "--no-check", "--check-every=1h"];
     api.fluvial_with(&create, &MemoryS3::options(&target.endpoint())).unwrap();
     api.until_checked("far");
-    api.fluvial(&["sync", "set", "--to=far", "--name=follower", "--follow", "--interval=1h", "--wait"]).unwrap();
+    api.fluvial(&["sync", "set", "--to=far", "--name=follower", "--follow", "--interval=1h", "--keep=0", "--wait"])
+        .unwrap();
     assert_eq!(Requests { list: 0, ..source.take_requests() }, Requests { get: 1101, ..Requests::default() });
     api.until_described("set");
     target.take_requests();

@@ -252,7 +252,7 @@ fn the_work_of_a_silent_node_goes_to_others_and_its_late_writes_do_no_harm() {
     wait_for(DEADLINE, "the late write", || bed.target.get_object("target", &format!("set/{}", late.path)).ok_or(()));
     signal(bed.federation.member_process("n1"), Signal::SIGCONT);
     bed.until_logged("node-n1", &["stops its part in a copy"]);
-    bed.run("sync set --to far --wait");
+    bed.run("sync set --to far --wait --keep 0");
     bed.assert_mirrored();
 }
 

@@ -106,7 +106,7 @@ fn sync_plans_limits_deletions_and_leaves_other_files_alone() {
     run(api, "migrate d --to two --mode move --wait", 0, "took version");
     assert_eq!(states(api), ["one mirror Ready", "two copy Ready", "two mirror Ready"]);
     assert!(!up.folder().join("two/d/theirs").exists());
-    run(api, "dataset delete d --remove-copies", 0, "deleted");
+    run(api, "dataset delete d --remove-copies --allow-loss", 0, "deleted");
     assert_eq!(fs::read_dir(&mirror).unwrap().map(|entry| entry.unwrap().file_name()).collect::<Vec<_>>(), ["theirs"]);
 }
 

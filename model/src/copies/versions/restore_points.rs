@@ -2,8 +2,8 @@
 //!
 //! A sync makes a restore point of the version that it replaces in a copy, so that it can be undone.
 //!
-//! Under a CopyRule, every version that the copies are synced to becomes a restore point. Its retention time starts only when the copies
-//! move on to the next version, so their present version stays complete during every pass, whatever `keep` is. This
+//! Under a CopyRule, every version that the copies are synced to becomes a restore point. Its retention time starts only
+//! when the copies move on to the next version, so their present version stays complete during every pass, whatever `keep` is. This
 //! module does not judge whether a version is good.
 //!
 //! Invariants: thinning never removes the oldest or the newest restore point; a restore point stays until the next one
@@ -11,8 +11,10 @@
 
 use jiff::{SignedDuration, Timestamp};
 
+use super::record::Found;
 use crate::kinds::DatasetStatus;
-use crate::kinds::dataset::history::{KeptFor, RestorePoint, Version};
+use crate::kinds::dataset::history::{Cause, KeptFor, RestorePoint, Version};
+use crate::protocol::report::{self, Totals};
 
 /// How many earlier restore points rules keep, besides the version that the copies have now. So do followers.
 const COUNT: usize = 10;
@@ -64,6 +66,17 @@ pub(crate) fn record_replaced(status: &mut DatasetStatus, number: u64, kept: (Ke
         point => *point = Some(new),
     }
     thin(status, now);
+}
+
+/// Adds a sync's restore point of another dataset, whose copy this dataset takes over.
+pub(crate) fn inherit(status: &mut DatasetStatus, point: &Version) {
+    let totals = Totals { files: point.files, directories: point.directories, bytes: point.bytes };
+    let manifest = report::Version { root: point.root.clone(), totals, digested: point.digested };
+    let found = Found { manifest: &manifest, listed_as: None, cause: Cause::Displaced, time: point.time };
+    let number = super::record::record(status, &found);
+    for version in status.versions.iter_mut().filter(|version| version.number == number) {
+        version.restore_point = version.restore_point.or(point.restore_point);
+    }
 }
 
 /// Extends each restore point of a rule or a follower, so that its retention time starts no earlier than the time of the

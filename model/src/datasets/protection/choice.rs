@@ -8,6 +8,7 @@ use jiff::{SignedDuration, Timestamp};
 
 use super::context::{Request, State, Unmet};
 use super::tasks::{explain_failure, is_faulty};
+use crate::copies::archive;
 use crate::copies::claims::Hold;
 use crate::display::human_bytes;
 use crate::grants::Need;
@@ -370,6 +371,7 @@ fn exclusion(state: &State<'_>, request: &Request, storage: &Storage) -> Option<
         Some(copy) if copy.keeping.fills_storage => {
             unfit("its copy takes up all of it, which leaves no place for a rule's records")
         }
+        Some(copy) if let Some(why) = archive::refusal(&state.dataset, copy) => Some(Rejection::Unfit(why)),
         Some(copy) if let Some(Hold::Conflict(why)) = Hold::of(copy) => Some(Rejection::Unfit(why)),
         None if state.named_path(name).is_none() => {
             // A Storage without a mirror is allowed. Any mirror here was restored to a version, so rules skip it.

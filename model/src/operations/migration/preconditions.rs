@@ -145,7 +145,9 @@ pub(super) fn takes_over(state: &State<'_>) -> bool {
 /// the hub.
 fn asks_again(state: &State<'_>, copy: &DatasetCopy) -> bool {
     let was_restored = state.inputs.registry.fleet.epoch > 1;
-    location_sync::applies(state.inputs.operation) && !was_restored && copy.kept.is_empty()
+    location_sync::applies(state.inputs.operation)
+        && !was_restored
+        && !crate::copies::kept::has_lasting_versions(Some(&state.dataset_status), copy)
 }
 
 /// Makes the operation wait or fail, unless the ownership claim at the copy is known to be the dataset's or the user

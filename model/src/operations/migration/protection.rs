@@ -31,7 +31,7 @@ pub(super) fn begin(state: &mut State<'_>, work: &mut MigrateWork) {
     roots_to_keep.retain(|root| kept::is_wanted(dataset_status, &copy, root));
     // A user's sync may give up files of the restore points of earlier syncs. Any other pass must keep them.
     let is_undoable = undo::keep_seconds(state).is_some();
-    let is_optional = |root: &str| is_undoable && undo::is_only_for_undoing(dataset_status, &copy, root);
+    let is_optional = |root: &str| is_undoable && kept::is_only_for_undoing(dataset_status, &copy, root);
     let undo_roots: Vec<String> = roots_to_keep.extract_if(.., |root| is_optional(root)).collect();
     let goes_back = state.status.version.is_some() && work.root.as_ref() != Some(&copy.root);
     // Keep the last complete version for a CopyRule: a follower may begin its next pass before the rule has made that
@@ -79,7 +79,7 @@ pub(super) fn extend(state: &mut State<'_>, cluster: &str, work: &mut MigrateWor
     let Some(copy) = state.home_of(work).cloned() else { return };
     let mut roots_to_keep = work.keep().map(|keep| keep.roots.clone()).unwrap_or_default();
     let is_required = kept::is_requested(&state.dataset_status, &copy, &copy.root)
-        && !undo::is_only_for_undoing(&state.dataset_status, &copy, &copy.root);
+        && !kept::is_only_for_undoing(&state.dataset_status, &copy, &copy.root);
     if is_required && !roots_to_keep.contains(&copy.root) {
         roots_to_keep.push(copy.root);
         set_kept_versions(state, work, roots_to_keep);

@@ -46,7 +46,10 @@ pub(super) fn collect(state: &mut State<'_>, cluster: &str, work: &MigrateWork) 
     let roots = fewer_roots(state, work);
     let now = state.inputs.now;
     let Some((copy, mut roots)) = state.home_of(work).zip(roots) else { return };
-    let undo_roots = work.undo().into_iter().flat_map(|undo| &undo.roots).filter(|root| copy.kept.contains(root));
+    // A version that the pass had to keep, and that has just been given up to make room, is not kept for undoing either.
+    let is_given_up = |root: &String| work.keep().is_some_and(|keep| keep.roots.contains(root));
+    let undo_roots = work.undo().into_iter().flat_map(|undo| &undo.roots);
+    let undo_roots = undo_roots.filter(|root| copy.kept.contains(root) && !is_given_up(root));
     undo_roots.for_each(|root| kept::add(&mut roots, root));
     keep_only(copy, roots, cluster, now);
 }
@@ -59,11 +62,12 @@ pub(super) fn give_up_undoing(state: &mut State<'_>, copy: &DatasetCopy) -> Opti
     }
     let status = &mut state.dataset_status;
     let mut roots = copy.keeping.written_for.clone();
-    let is_given_up = |root: &mut String| copy.kept.contains(root) && undo::is_only_for_undoing(status, copy, root);
+    let is_given_up = |root: &mut String| copy.kept.contains(root) && kept::is_only_for_undoing(status, copy, root);
     let points = roots.extract_if(.., is_given_up).count() as u64;
     let stored_copy = status.homes.iter_mut().find(|stored| stored.id() == copy.id()).filter(|_| points > 0)?;
     keep_only(stored_copy, roots, &copy.cluster, state.inputs.now);
-    state.note(format!("--keep 0 has given up {} of earlier syncs", count(points, "restore point", "restore points")));
+    let points = count(points, "restore point", "restore points");
+    state.status.warnings.push(format!("--keep 0 has given up {points} of earlier syncs"));
     Some(copy.cluster.clone())
 }
 

@@ -6,13 +6,12 @@
 
 use super::context::State;
 use crate::copies::kept;
-use crate::copies::last_copy::{self, Duty};
 use crate::copies::versions::{self, Found, restore_points};
 use crate::display::human_duration;
 use crate::kinds::copyrule::FOR_RULE;
 use crate::kinds::datamigrate::RECENTLY_REMOVED;
 use crate::kinds::dataset::history::{Cause, KeptFor};
-use crate::kinds::{CopyState, DatasetCopy, DatasetStatus, MigrateAction};
+use crate::kinds::{CopyState, MigrateAction};
 use crate::protocol::desired::{MigrateWork, Task, Undo};
 use crate::protocol::report::{MigrateReport, PassResult, Totals, Version};
 use crate::text::count;
@@ -37,12 +36,6 @@ pub(super) fn has_place(state: &State<'_>, uri: &str) -> bool {
     let mut sources = state.inputs.dataset.iter().flat_map(|dataset| &dataset.spec.mounts);
     !state.storage().is_some_and(|storage| kept::fills_storage(uri, storage))
         || !sources.any(|source| contains(&source.mount_point, uri))
-}
-
-/// Whether a copy keeps the version with this root only so that a sync can be undone.
-pub(super) fn is_only_for_undoing(status: &DatasetStatus, copy: &DatasetCopy, root: &str) -> bool {
-    let mut versions = status.versions.iter().filter(|version| version.root == root && !version.is_protected());
-    versions.any(|version| last_copy::duty(status, copy, version) == Some(Duty::RestorePoint))
 }
 
 /// Tells a new pass to keep what it replaces or removes, unless it is not to or has no place for that. `earlier_roots`
@@ -84,7 +77,9 @@ fn record_previous(state: &mut State<'_>, work: &MigrateWork, root: &str) {
 
 /// Records that a pass may have changed its copy before it was stopped. Call this before the copy's state changes.
 pub(super) fn interrupted(state: &mut State<'_>, work: &MigrateWork) {
-    let Some((root, copy)) = previous_root(work).zip(state.home_of(work)) else { return };
+    // A version that the pass had to keep anyway stays for that reason, or has just been given up to make room.
+    let is_optional = |root: &&String| !work.keep().is_some_and(|keep| keep.roots.contains(root));
+    let Some((root, copy)) = previous_root(work).filter(is_optional).zip(state.home_of(work)) else { return };
     if copy.state == CopyState::Ready {
         kept::add(&mut copy.kept, root);
     }

@@ -119,7 +119,7 @@ fn a_tag_whose_source_has_moved_on_comes_from_another_cache() {
     add_listening_member(&mut fleet, "c");
     let source = dataset_of_a(&fleet);
     let api = &fleet.api.clone();
-    run(api, "dataset tag set v1");
+    run(api, "dataset tag set v1 --allow-loss");
     run(api, "placement create first --dataset set@v1 --cluster b --wait --timeout 2m");
     fs::write(source.join("note"), "second").unwrap();
     fs::remove_file(source.join("large")).unwrap();

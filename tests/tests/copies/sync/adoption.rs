@@ -109,13 +109,13 @@ fn new_fleet_adopts_datasets_with_their_versions_tags_and_cutovers() {
     for (file, contents) in [
         ("d@v1:3", "first"),
         ("d@v3:3", "third"),
+        ("d@3:3", "untagged"),
         ("d:3", "latest"),
         ("keyed:file", "raw"),
         ("theirs:file -n team", "theirs"),
     ] {
         assert_eq!(run(api, &format!("dataset cat {file}"), 0, ""), contents);
     }
-    run(api, "dataset cat d@3:3", 1, "no copy");
     run(api, "storage adopt disk", 1, "0 copies adopted, 5 known already");
 
     api.s3_storage("bucket", "a", "lake/copies", &minio);

@@ -50,7 +50,7 @@ fn tag_outlasts_ten_syncs(up: &Up, used: impl Fn() -> u64) {
     for round in 1..=10 {
         let file = if round == 5 { 0 } else { 1 + round % 3 };
         fs::write(source.join(format!("part/{file}")), contents(file, round)).unwrap();
-        run(api, "sync d --to cold --wait", 0, "1 changed");
+        run(api, "sync d --to cold --wait --keep 0", 0, "1 changed");
     }
     fs::remove_dir_all(&source).unwrap();
     assert_eq!(used() - before, (LARGE + 3 * SIZE) as u64);
@@ -104,7 +104,7 @@ fn a_replaced_home_hands_over_what_differs_or_stays() {
     let api = &up.api;
     let source = small_dataset(&up.api, up.folder());
     let used = || ["one", "two"].map(|name| bytes_below(&up.folder().join(name)));
-    run(api, "dataset tag d v1", 0, "no Storage has a copy");
+    run(api, "dataset tag d v1 --allow-loss", 0, "no Storage has a copy");
     run(api, "migrate d@v1 --to one --wait", 0, "version 1 (v1)");
     for (file, target, state, expected) in
         [("1", "one", "one copy Ready", [66, 0]), ("2", "two --mode move", "two copy Ready", [0, 72])]
@@ -164,7 +164,9 @@ fn a_chosen_version_is_copied_or_refused_and_the_current_one_stays() {
     run(api, "backup d@good --repository vault --wait", 0, "of version 2");
     run(api, "restore e --from default/d --repository vault --to two --wait", 0, "");
     run(api, "dataset cat e:0", 0, "second");
-    for (line, contents) in [("sync d@good --to one --wait", "second"), ("sync d@3 --to one --wait", "third!")] {
+    for (line, contents) in
+        [("sync d@good --to one --wait --keep 0", "second"), ("sync d@3 --to one --wait --keep 0", "third!")]
+    {
         run(api, line, 0, "1 changed");
         assert_eq!(fs::read_to_string(mirror.join("0")).unwrap(), contents);
         run(api, "dataset cat d:0", 0, "third!");
@@ -176,7 +178,7 @@ fn a_chosen_version_is_copied_or_refused_and_the_current_one_stays() {
     run(api, "verify d", 1, "has lost files of version 2 (good), such as \"0\"");
     run(api, "dataset cat d@good:1", 0, "file 1");
     assert!(!run(api, "dataset versions d@good", 0, "incomplete").contains("source"));
-    run(api, "dataset delete d --remove-copies", 0, "deleted");
+    run(api, "dataset delete d --remove-copies --allow-loss", 0, "deleted");
     assert_eq!(bytes_below(&up.folder().join("one")), 0);
 }
 

@@ -91,10 +91,10 @@ fn the_last_copy_of_a_version_goes_only_on_request() {
     run(api, "delete copyrule d --wait", 0, "");
     (0..10).for_each(|n| fs::write(source.join(n.to_string()), "ransom").unwrap());
     assert!(!run(api, "dataset remove-copy d --from two", 0, "removed").contains("last copy"));
-    run(api, "dataset remove-copy d --from one", 1, "last copy of version 1");
+    run(api, "dataset remove-copy d --from one", 1, "last copy of d@1");
     run(api, "delete storage one --remove-copies", 1, "--allow-loss");
     assert_eq!(run(api, "dataset cat d@1:0", 0, ""), "file 0");
-    run(api, "dataset remove-copy d --from one --allow-loss", 0, "is the last copy of version 1");
+    run(api, "dataset remove-copy d --from one --allow-loss", 0, "in one) is given up");
     assert!(!folder.join("one/d/0").exists());
 }
 

@@ -82,7 +82,7 @@ fn owners_pass_through_a_bucket_and_missing_ones_fail_the_sync() {
     minio.put_object("data", "d/.fluvial-owners", b"nonsense");
     run(api, "sync back --to disk --keep-owners --wait", 1, "is damaged");
 
-    run(api, "dataset delete back --remove-copies", 0, "deleted");
-    run(api, "dataset delete d --remove-copies", 0, "deleted");
+    run(api, "dataset delete back --remove-copies --allow-loss", 0, "deleted");
+    run(api, "dataset delete d --remove-copies --allow-loss", 0, "deleted");
     assert_eq!(minio.keys("data"), Vec::<String>::new());
 }

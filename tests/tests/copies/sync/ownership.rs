@@ -64,7 +64,7 @@ fn sources_repositories_and_copies_are_spared_under_any_name() {
     run(api, "sync sales --to two --wait", 0, "");
     fs::remove_dir_all(&source).unwrap();
     symlink(folder.join("two/d"), &source).unwrap();
-    run(api, "delete dataset d --remove-copies", 1, "--keep-copies");
+    run(api, "delete dataset d --remove-copies", 1, "keep the copies");
     run(api, "delete storage two --remove-copies", 1, "is its source, which is never removed");
     assert_eq!((read(&source.join("3")), read(&folder.join("two/sales/0"))), ("file 3".into(), "production".into()));
     assert_eq!(states(api), ["two mirror Ready"; 2]);
@@ -118,7 +118,7 @@ fn same_bucket_name_at_another_provider_is_another_place_and_claims_cost_few_req
     run(api, "sync d --to new --wait", 0, "4 unchanged");
     let idle = line.take_requests();
     old.put_object("lake", "data/0", b"second");
-    run(api, "sync d --to new --wait", 0, "1 changed");
+    run(api, "sync d --to new --wait --keep 0", 0, "1 changed");
     api.until_described("d");
     // An idle sync makes one listing. One change takes seven requests: two listings, the object, reading and writing the
     // claim, and listing and writing the description.

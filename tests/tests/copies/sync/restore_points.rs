@@ -21,7 +21,11 @@ const POINTS: &str = "select version from versions where restore_point order by 
 #[track_caller]
 pub(super) fn follow(api: &Api) {
     run(api, "dataset rescan d --wait", 0, "");
-    until_rows(api, "select at_risk || ' ' || (copies >= wanted_copies) from datasets where name = 'd'", &["0 1"]);
+    until_rows(
+        api,
+        "/* sqlite */ select at_risk || ' ' || (copies >= wanted_copies) from datasets where name = 'd'",
+        &["0 1"],
+    );
 }
 
 #[track_caller]
@@ -169,7 +173,7 @@ fn a_mirror_gets_earlier_versions_through_a_relay_without_going_back() {
     run(api, "delete copyrule d --wait", 0, "");
     fs::write(source.join("added"), "first").unwrap();
     run(api, "dataset rescan d --wait", 0, "");
-    run(api, "dataset tag d grown", 0, "cannot keep the bytes");
+    run(api, "dataset tag d grown --allow-loss", 0, "cannot keep the bytes");
     fs::write(source.join("later"), "second").unwrap();
     run(api, "sync d --to far --wait", 0, "verified 2 file");
     fs::write(source.join("added"), "replaced").unwrap();
@@ -322,5 +326,5 @@ fn a_mirror_is_kept_up_to_date_for_a_dataset_that_was_made_on_it() {
     run(api, "sync d --to one --wait", 0, "1 changed");
     run(api, "sync second --to two --wait", 0, "verified 10 file");
     assert_eq!(tree::difference(&source, &folder.join("two/second")), "");
-    run(api, "delete dataset d --remove-copies", 1, "overlaps the source of dataset second");
+    run(api, "delete dataset d --remove-copies --allow-loss", 1, "overlaps the source of dataset second");
 }

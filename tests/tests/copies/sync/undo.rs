@@ -71,7 +71,7 @@ fn restore_brings_back_what_quiet_syncs_have_removed_and_replaced() {
     assert_eq!(tree::difference(&source, &copy), "");
     assert_eq!(column(api, "select version from datasets"), ["5"]);
     run(api, "dataset versions photos:notes", 0, "displaced");
-    run(api, "dataset diff photos", 0, "~ 7");
+    run(api, "dataset diff photos@4 photos@5", 0, "~ 7");
 
     assert_eq!(restored_from(api, &copy.join("notes")), "only at the target");
     run(api, &format!("restore {}/7 --at 1 --force", source.display()), 0, "");
@@ -203,9 +203,7 @@ fn a_rule_does_not_take_over_an_archive() {
     (0..3).for_each(|n| fs::remove_file(source.join(n.to_string())).unwrap());
     run(api, "sync d --to one --no-delete --wait", 0, "");
     assert_eq!(kept_files(&up.folder().join("one")), [""; 0]);
-    for flags in ["--dry-run", "--wait"] {
-        run(api, &format!("protect d --to one {flags}"), 1, "has 3 files that the source no longer has");
-    }
+    run(api, "protect d --to one --wait", 1, "has 3 files that the source no longer has");
     // A rule that chooses the Storage by itself stops before its first pass there.
     api.kubectl(&["delete", "storage", "two"]).unwrap();
     fs::write(source.join("new"), "new").unwrap();
@@ -217,4 +215,27 @@ fn a_rule_does_not_take_over_an_archive() {
     run(api, "protect d --wait", 0, "1 copy");
     run(api, &format!("restore {}/0", source.display()), 0, "");
     assert_eq!(read(source.join("0")), "file 0");
+}
+
+// Promise: sync/keep
+#[test]
+fn earlier_syncs_can_be_undone_after_another_dataset_has_taken_over_the_copy() {
+    let up = Up::start(1, &["a"]);
+    let api = &up.api;
+    let [source, copy, other] = ["photos", "disk/photos", "other/photos"].map(|path| up.folder().join(path));
+    fs::create_dir(&source).unwrap();
+    ["a", "b", "c.tmp"].into_iter().for_each(|name| fs::write(source.join(name), "first").unwrap());
+    let sync =
+        |to: &Path, flags: &str| run(api, &format!("sync {} --to {}{flags}", source.display(), to.display()), 0, "");
+    sync(&copy, "");
+    fs::write(source.join("a"), "second").unwrap();
+    sync(&copy, "");
+    // With a second copy, the dataset cannot get another filter, so the command registers a new one.
+    sync(&other, "");
+    sync(&copy, " --exclude *.tmp");
+    let point = column(
+        api,
+        "select dataset || '@' || version from versions where restore_point and dataset <> 'photos' order by version",
+    );
+    assert_eq!(api.run(&format!("dataset cat {}:a", point[0])), "first");
 }

@@ -16,13 +16,13 @@ fn a_tag_is_kept_once_a_copy_has_its_version_and_is_named_if_none_can() {
     let api = &up.api;
     let source = small_dataset(api, up.folder());
     fs::write(source.join("3"), "the second").unwrap();
-    run(api, "dataset tag d unsynced", 0, "cannot keep the bytes");
+    run(api, "dataset tag d unsynced --allow-loss", 0, "cannot keep the bytes");
     run(api, "sync d --to one --wait", 0, "verified 10 file");
     fs::write(source.join("3"), "third").unwrap();
     run(api, "sync d --to one --wait", 0, "1 changed");
     assert_eq!(run(api, "dataset cat d@unsynced:3", 0, ""), "the second");
 
-    run(api, "dataset tag d@1 lost", 0, "cannot keep the bytes of version 1");
+    run(api, "dataset tag d@1 lost --allow-loss", 0, "cannot keep the bytes of version 1");
     api.wait_until("dataset", "d", "/status/conditions", |conditions| {
         conditions.as_array().into_iter().flatten().any(|condition| {
             condition["type"] == "VersionsKept" && condition["message"].to_string().contains("version 1 (lost)")

@@ -11,7 +11,7 @@ use crate::operations::migration::context::{Inputs, Next, State, failure};
 use crate::operations::migration::routes::outage::name;
 use crate::operations::migration::routes::{cheapest, private_stores};
 use crate::operations::migration::start::{self, Request};
-use crate::operations::migration::{location, preconditions, undo};
+use crate::operations::migration::{location, preconditions};
 use crate::protocol::desired::{Keep, MigrateWork, Task};
 use crate::protocol::report::MigrateReport;
 use crate::reason::Reason;
@@ -160,7 +160,7 @@ fn describe_unchecked(copy: &DatasetCopy) -> Option<String> {
 /// A message that names the kept versions of a copy that have lost files. `None` if there are none.
 fn describe_loss(state: &State<'_>, dataset: &Dataset, copy: &DatasetCopy) -> Option<String> {
     // The restore point of a sync lacks the files that others had removed from the copy, which no repair brings back.
-    let matters = |(root, _): &(&String, &String)| !undo::is_only_for_undoing(&state.dataset_status, copy, root);
+    let matters = |(root, _): &(&String, &String)| !kept::is_only_for_undoing(&state.dataset_status, copy, root);
     let (roots, paths): (Vec<String>, Vec<&String>) =
         copy.keeping.damaged.iter().filter(matters).map(|(root, path)| (root.clone(), path)).unzip();
     let path = paths.first()?;

@@ -154,7 +154,9 @@ class AsyncSteps(ABC):
             keepLocks=keep_locks,
         )
         spec |= _enabled(takeOver=take_over, serverSide=server_side, keepOwners=keep_owners, noDelete=no_delete)
-        spec |= compact(bytesPerSecond=bytes_per_second(bwlimit), through=through, keep=None if keep is None else str(keep))
+        spec |= compact(
+            bytesPerSecond=bytes_per_second(bwlimit), through=through, keep=None if keep is None else str(keep)
+        )
         if follow:
             spec["follow"] = compact(intervalSeconds=interval)
         return self._migration("sync", spec | _classes(storage_class, restore_archived), options)
@@ -244,7 +246,9 @@ class AsyncSteps(ABC):
             options: See `StepOptions`.
 
         """
-        spec = compact(mode="cutover", deadlineSeconds=deadline, maxDelete=max_delete, keep=None if keep is None else str(keep))
+        spec = compact(
+            mode="cutover", deadlineSeconds=deadline, maxDelete=max_delete, keep=None if keep is None else str(keep)
+        )
         spec |= _enabled(
             allowEmpty=allow_empty, keepForeign=keep_foreign, deleteBefore=delete_before, deleteForeign=delete_foreign
         )

@@ -35,7 +35,7 @@ class Catalog:
 
         """
         body = {"sql": bind(sql, parameters), "format": "table", "consistency": "stale" if stale else "linearizable"}
-        return QueryResult(self._hub.request("POST", kinds.QUERY, body, compare="true"))
+        return QueryResult(self._hub.request("POST", kinds.QUERY, body))
 
     def tables(self) -> dict[str, dict[str, str]]:
         """The catalog's tables, with the type of each column."""

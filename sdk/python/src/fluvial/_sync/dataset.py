@@ -322,8 +322,8 @@ class Dataset(Resource, Steps):
     def tag(self, name: str, version: Ref | None = None, *, force: bool = False, allow_loss: bool = False) -> Version:
         """Tags a version, so that its files are kept. By default, the sources are scanned and tagged as they are now.
 
-        It warns if no storage can keep the files. With `force`, an existing tag of that name is moved. If it
-        alone keeps the last copy of its version in a cache, that needs `allow_loss` too.
+        With `force`, an existing tag of that name is moved. It raises `Conflict` if nothing keeps the files, or if
+        the move would lose the last copy of another version, unless `allow_loss`.
         """
         if version is None:
             self._scan_now()
@@ -337,7 +337,7 @@ class Dataset(Resource, Steps):
     def untag(self, name: str, *, allow_loss: bool = False) -> Self:
         """Removes a tag. Files that were kept only for the tagged version may then be deleted.
 
-        A tag that alone keeps the last copy of its version in a cache is removed only with `allow_loss`.
+        A tag that alone keeps the last copy of its version is removed only with `allow_loss`.
         """
         self._call("DELETE", "tags", tag=name, allowLoss=allow_loss or None)
         return self._changed()
@@ -556,10 +556,16 @@ class Dataset(Resource, Steps):
         call(flush, self._hub.config.server, self._path)
 
     def _scan_now(self) -> None:
-        """Scans the sources so that the current version matches them. Warns if the last scan must be used instead."""
-        if why := self._scan():
-            message = f"this is {self.name!r} as of its last scan, and its sources may have changed since: {why}"
-            warnings.warn(message, FluvialWarning, stacklevel=3)
+        """Scans the sources so that the current version matches them. Raises `NotReady` if the scan fails."""
+        try:
+            why = self._scan()
+        except Forbidden as error:
+            self._changed()
+            warnings.warn(f"this is {self.name!r} as of its last scan: {error}", FluvialWarning, stacklevel=3)
+            return
+        if why:
+            message = f"the sources of {self.name!r} cannot be scanned: {why}; at() selects an earlier listing"
+            raise NotReady(message, "SourceUnreadable")
 
     def _scan(self) -> str | None:
         """Scans the sources, or returns why it cannot."""

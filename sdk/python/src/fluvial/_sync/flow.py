@@ -87,6 +87,7 @@ class Steps(ABC):
         max_delete: int | None = None,
         allow_empty: bool = False,
         allow_stale: bool = False,
+        keep: str | int | None = None,
         keep_foreign: bool = False,
         delete_before: bool = False,
         delete_foreign: bool = False,
@@ -116,6 +117,7 @@ class Steps(ABC):
             max_delete: Stop if more files would be removed. Default: half.
             allow_empty: Let a source without files empty the copy.
             allow_stale: If the source cannot be listed, read another copy instead of failing.
+            keep: How long the copy keeps replaced and removed files, such as `30d`. `0` keeps none. Default: `7d`.
             keep_foreign: Stop rather than replace or take over a file that Fluvial did not write.
             delete_before: Remove the files that have left the source before copying, to make room.
             delete_foreign: Make an exact mirror: also remove files that Fluvial did not write, within `max_delete`.
@@ -153,7 +155,9 @@ class Steps(ABC):
             keepLocks=keep_locks,
         )
         spec |= _enabled(takeOver=take_over, serverSide=server_side, keepOwners=keep_owners, noDelete=no_delete)
-        spec |= compact(bytesPerSecond=bytes_per_second(bwlimit), through=through)
+        spec |= compact(
+            bytesPerSecond=bytes_per_second(bwlimit), through=through, keep=None if keep is None else str(keep)
+        )
         if follow:
             spec["follow"] = compact(intervalSeconds=interval)
         return self._migration("sync", spec | _classes(storage_class, restore_archived), options)
@@ -193,6 +197,7 @@ class Steps(ABC):
         deadline: int | None = None,
         max_delete: int | None = None,
         allow_empty: bool = False,
+        keep: str | int | None = None,
         keep_foreign: bool = False,
         delete_before: bool = False,
         delete_foreign: bool = False,
@@ -220,6 +225,7 @@ class Steps(ABC):
             deadline: Fail if the source still changes this many seconds after the first pass. Default: 30.
             max_delete: As for `sync`.
             allow_empty: As for `sync`.
+            keep: As for `sync`.
             keep_foreign: As for `sync`.
             delete_before: As for `sync`.
             delete_foreign: As for `sync`.
@@ -231,7 +237,7 @@ class Steps(ABC):
             source_lost: The source is gone: verify a copy and make it the source as it is. Without `to`, that is
                 the copy with the latest version.
             read_source: Read every file at both ends in the first pass, and compare the objects' metadata and tags.
-            allow_left_out: Switch despite entries that the dataset cannot hold, or tables that cannot be relocated.
+            allow_left_out: Switch despite entries that the dataset cannot hold, or tables or locks that stay behind.
             relocate_tables: Write metadata for Iceberg tables at their new place. `run.status["tables"]` names it.
             verify: As for `sync`.
             parallelism: As for `sync`.
@@ -241,7 +247,9 @@ class Steps(ABC):
             options: See `StepOptions`.
 
         """
-        spec = compact(mode="cutover", deadlineSeconds=deadline, maxDelete=max_delete)
+        spec = compact(
+            mode="cutover", deadlineSeconds=deadline, maxDelete=max_delete, keep=None if keep is None else str(keep)
+        )
         spec |= _enabled(
             allowEmpty=allow_empty, keepForeign=keep_foreign, deleteBefore=delete_before, deleteForeign=delete_foreign
         )
@@ -345,10 +353,15 @@ class Steps(ABC):
         )
         return flow._then("process", kinds.PROCESS, spec, options)
 
-    def backup(self, repository: str | Named, *, check: bool = False, **options: Unpack[StepOptions]) -> Flow:
-        """Writes a snapshot to a repository, and with `check` verifies the repository's structure afterwards."""
+    def backup(
+        self, repository: str | Named, *, check: bool = False, allow_stale: bool = False, **options: Unpack[StepOptions]
+    ) -> Flow:
+        """Writes a snapshot to a repository, and with `check` verifies the repository's structure afterwards.
+
+        If the source cannot be listed it fails, or with `allow_stale` reads a copy of the last known version.
+        """
         flow = self._flow()
-        spec = {"dataset": flow._dataset, "repository": name_of(repository), "check": check}
+        spec = {"dataset": flow._dataset, "repository": name_of(repository), "check": check, "allowStale": allow_stale}
         return flow._then("backup", kinds.BACKUP, spec | flow._pin, options)
 
     def restore(

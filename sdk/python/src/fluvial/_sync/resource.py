@@ -112,14 +112,15 @@ class Resource:
         """Deletes the object, if it still exists. A dataset's sources stay.
 
         The copies of a dataset, storage, cluster or namespace stay too, unless `remove_copies`, which runs the CLI.
-        The last copy of a restore point is removed only with `allow_loss`.
+        If the last copy of a version would be lost, it raises `Conflict`, unless `allow_loss`.
         """
         with suppress(NotFound):
             if remove_copies:
                 self._command(f"delete {self._kind.plural}", remove_copies=True, allow_loss=allow_loss, timeout=timeout)
             else:
                 self.refresh()
-                self._hub.request("DELETE", self._path, {"preconditions": {"uid": self.uid}})
+                options = {"preconditions": {"uid": self.uid}}
+                self._hub.request("DELETE", self._path, options, allowLoss=allow_loss or None)
             if wait:
                 for _ in self._poll("deleted", timeout):
                     pass

@@ -94,15 +94,22 @@ class Run(Resource):
             details=tuple(details(self.status)) if self.done or self.status.get("reason") == "Following" else (),
         )
 
-    def wait(self, *, progress: bool | Callable[[Progress], object] = False, timeout: float = DAY) -> Self:
+    def wait(
+        self,
+        *,
+        progress: bool | Callable[[Progress], object] = False,
+        timeout: float = DAY,
+        allow_left_out: bool = False,
+    ) -> Self:
         """Waits until the run has completed. The wait continues through outages of the hub.
 
         Args:
             progress: Shows a bar, or is called with each `Progress`.
             timeout: Seconds to wait.
+            allow_left_out: Succeed although a copy lacks data, such as a file whose name is not UTF-8.
 
         Raises:
-            OperationFailed: The run failed or was cancelled.
+            OperationFailed: The run failed or was cancelled, or has left out data: its `reason` is then `LeftOut`.
             NotReady: The agent lacks the privileges to mount the dataset. The run stays until it is cancelled.
             Timeout: The run has not ended in time. It continues.
 
@@ -117,6 +124,9 @@ class Run(Resource):
         expire_views()
         if self.phase != "Complete":
             raise self._failure()
+        if self.status.get("dataLeftOut") and not allow_left_out:
+            message = f"{self.kind} {self.name!r} has left out data; to accept that, wait with allow_left_out=True"
+            raise OperationFailed("\n  ".join([message, *details(self.status)]), "LeftOut")
         return self
 
     def result(self, step: str | None = None, *, allow_pickle: bool = False, timeout: float = DAY) -> Any:

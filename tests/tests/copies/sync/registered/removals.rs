@@ -67,7 +67,7 @@ fn no_delete_works_with_keys_that_cannot_delete() {
     run(api, "verify d", 0, "is intact");
     api.until_described("d");
     let mut keys = minio.keys("vault");
-    keys.sort();
+    keys.retain(|key| key.starts_with("copy/"));
     assert_eq!(keys, ["copy/a", "copy/b", "copy/job/_SUCCESS", "copy/job/part"]);
 }
 

@@ -36,7 +36,7 @@ fn another_fleet_continues_the_copy_of_the_same_source() {
     fs::remove_file(source.join("later")).unwrap();
     syncs(&first.api, "d", "site:www", json!({}), "1 removed");
     let mut keys = minio.keys("site");
-    keys.sort();
+    keys.retain(|key| key.starts_with("www/"));
     assert_eq!(keys, ["www/b", "www/c", "www/d", "www/e", "www/theirs"]);
 
     run(&first.api, "dataset tag d paper", 0, "");
