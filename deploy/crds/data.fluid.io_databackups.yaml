@@ -48,6 +48,9 @@ spec:
               check:
                 type: boolean
                 description: Check the repository's structure after the backup.
+              allowStale:
+                type: boolean
+                description: If the sources cannot be listed, back up a copy of their last known version instead of failing.
               dryRun:
                 type: boolean
                 description: |-
@@ -274,7 +277,7 @@ spec:
                 - name
                 description: The operation that must be complete before this one begins.
             description: |-
-              What to back up, and to which repository. It has Fluid's fields, plus `repository`, `check`, `dryRun`, `pause`,
+              What to back up, and to which repository. It has Fluid's fields, plus `repository`, `check`, `allowStale`, `dryRun`, `pause`,
               `cancel`, `priority`, `policy`, `schedule` and `trigger`.
           status:
             type: object
@@ -385,6 +388,10 @@ spec:
                     type: integer
                     format: int64
                     description: The number of entries that a dataset cannot hold, or that vanished from the source.
+                  withoutData:
+                    type: integer
+                    format: int64
+                    description: Those of `leftOut` that hold no data, such as fifos and sockets.
                   reasons:
                     type: object
                     additionalProperties:
@@ -429,6 +436,12 @@ spec:
                     description: A hash of the entries that a dataset cannot hold, which tells whether two reports have the same ones.
                 description: The files that the operation left out or could not copy; `fluvial op report` lists them.
                 x-kubernetes-preserve-unknown-fields: true
+              dataLeftOut:
+                type: integer
+                format: int64
+                description: |-
+                  After a sync, a migration, a restore or a flow of them: how many entries with data were left out. The target
+                  lacks them although the phase is Complete. Fifos and sockets do not count.
               scan:
                 type: object
                 properties:

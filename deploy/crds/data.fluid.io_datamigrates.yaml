@@ -112,7 +112,9 @@ spec:
                                     key:
                                       type: string
                                     namespace:
-                                      description: The Secret's namespace; `default` if empty. It applies only if the referring object has no namespace of its own.
+                                      description: |-
+                                        The Secret's namespace; `default` if empty. It applies only if the referring object has no namespace of its own,
+                                        and to the Secret `NAMESPACE.NAME-options` in `fluvial-system` of an administrator's dataset.
                                       type: string
                                     cluster:
                                       description: The cluster whose API server stores the Secret; only its agent reads it. If empty, the hub stores it.
@@ -214,7 +216,9 @@ spec:
                                     key:
                                       type: string
                                     namespace:
-                                      description: The Secret's namespace; `default` if empty. It applies only if the referring object has no namespace of its own.
+                                      description: |-
+                                        The Secret's namespace; `default` if empty. It applies only if the referring object has no namespace of its own,
+                                        and to the Secret `NAMESPACE.NAME-options` in `fluvial-system` of an administrator's dataset.
                                       type: string
                                     cluster:
                                       description: The cluster whose API server stores the Secret; only its agent reads it. If empty, the hub stores it.
@@ -282,6 +286,11 @@ spec:
               allowStale:
                 type: boolean
                 description: 'With mode `sync`, without `follow`: if the source cannot be listed, read a copy of its last known version.'
+              keep:
+                type: string
+                description: |-
+                  With mode `sync` or `cutover`: how long the copy keeps the files that are replaced or removed. Defaults to `7d`.
+                  `0` keeps none, and gives up those of earlier syncs.
               keepForeign:
                 type: boolean
                 description: 'With mode `sync` or `cutover`: stop rather than replace or take over a file that Fluvial did not write.'
@@ -369,8 +378,8 @@ spec:
               allowLeftOut:
                 type: boolean
                 description: |-
-                  With mode `cutover`: switch although the source has entries that the dataset cannot hold, or tables that cannot
-                  be relocated. With `sourceLost`: switch without the files that are lost in the copy. With `oldSource`: succeed
+                  With mode `cutover`: switch although the source has entries that the dataset cannot hold, or tables or object
+                  locks that need the old source. With `sourceLost`: switch without the files that are lost in the copy. With `oldSource`: succeed
                   although the old source has entries that were not copied and that the cutover did not allow.
               relocateTables:
                 type: boolean
@@ -1187,6 +1196,10 @@ spec:
                     type: integer
                     format: int64
                     description: The number of entries that a dataset cannot hold, or that vanished from the source.
+                  withoutData:
+                    type: integer
+                    format: int64
+                    description: Those of `leftOut` that hold no data, such as fifos and sockets.
                   reasons:
                     type: object
                     additionalProperties:
@@ -1231,6 +1244,12 @@ spec:
                     description: A hash of the entries that a dataset cannot hold, which tells whether two reports have the same ones.
                 description: The files that the operation left out or could not copy; `fluvial op report` lists them.
                 x-kubernetes-preserve-unknown-fields: true
+              dataLeftOut:
+                type: integer
+                format: int64
+                description: |-
+                  After a sync, a migration, a restore or a flow of them: how many entries with data were left out. The target
+                  lacks them although the phase is Complete. Fifos and sockets do not count.
               scan:
                 type: object
                 properties:
@@ -1693,6 +1712,10 @@ spec:
                     type: integer
                     format: int64
                     description: The tables to which nothing is written, because they have a commit that Fluvial did not write.
+                  changedMeanwhile:
+                    type: integer
+                    format: int64
+                    description: The files that changed at the source after the pass had listed them.
                 description: The changes that the last pass made, or that a dry run would make.
                 x-kubernetes-preserve-unknown-fields: true
               account:
@@ -1767,6 +1790,10 @@ spec:
                     type: integer
                     format: int64
                     description: The number of entries that a dataset cannot hold, or that vanished from the source.
+                  withoutData:
+                    type: integer
+                    format: int64
+                    description: Those of `leftOut` that hold no data, such as fifos and sockets.
                   reasons:
                     type: object
                     additionalProperties:
@@ -2272,6 +2299,10 @@ spec:
                           description: The tables to which nothing is written, because they have a commit that Fluvial did not write.
                           type: integer
                           format: int64
+                        changedMeanwhile:
+                          description: The files that changed at the source after the pass had listed them.
+                          type: integer
+                          format: int64
                       x-kubernetes-preserve-unknown-fields: true
                     progress:
                       description: The progress of an operation, in files, bytes and seconds.
@@ -2304,6 +2335,10 @@ spec:
                           format: int64
                           maximum: 4294967295
                       x-kubernetes-preserve-unknown-fields: true
+                    dataLeftOut:
+                      description: How many entries with data this target lacks, because they were left out.
+                      type: integer
+                      format: int64
                     root:
                       description: The manifest root of this target's copy.
                       type: string
@@ -2343,6 +2378,10 @@ spec:
                           format: int64
                         leftOut:
                           description: The number of entries that a dataset cannot hold, or that vanished from the source.
+                          type: integer
+                          format: int64
+                        withoutData:
+                          description: Those of `leftOut` that hold no data, such as fifos and sockets.
                           type: integer
                           format: int64
                         reasons:
@@ -2536,6 +2575,16 @@ spec:
                   sourceProblem:
                     type: string
                     description: Why the sources could not be listed. While this is set, the next pass reads a copy if that is allowed.
+                  needsOldSource:
+                    type: object
+                    properties:
+                      reason:
+                        type: string
+                        description: The reason with which the real run would fail, such as `TooManyDeletions` or `OverBudget`.
+                      message:
+                        type: string
+                    description: 'Why a cutover must not switch without `allowLeftOut`: tables or locks need the old source.'
+                    x-kubernetes-preserve-unknown-fields: true
                   unreadable:
                     type: array
                     items:
@@ -2552,6 +2601,10 @@ spec:
                         type: integer
                         format: int64
                         description: The number of entries that a dataset cannot hold, or that vanished from the source.
+                      withoutData:
+                        type: integer
+                        format: int64
+                        description: Those of `leftOut` that hold no data, such as fifos and sockets.
                       reasons:
                         type: object
                         additionalProperties:

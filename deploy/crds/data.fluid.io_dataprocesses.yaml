@@ -4801,6 +4801,10 @@ spec:
                     type: integer
                     format: int64
                     description: The number of entries that a dataset cannot hold, or that vanished from the source.
+                  withoutData:
+                    type: integer
+                    format: int64
+                    description: Those of `leftOut` that hold no data, such as fifos and sockets.
                   reasons:
                     type: object
                     additionalProperties:
@@ -4845,6 +4849,12 @@ spec:
                     description: A hash of the entries that a dataset cannot hold, which tells whether two reports have the same ones.
                 description: The files that the operation left out or could not copy; `fluvial op report` lists them.
                 x-kubernetes-preserve-unknown-fields: true
+              dataLeftOut:
+                type: integer
+                format: int64
+                description: |-
+                  After a sync, a migration, a restore or a flow of them: how many entries with data were left out. The target
+                  lacks them although the phase is Complete. Fifos and sockets do not count.
               scan:
                 type: object
                 properties:

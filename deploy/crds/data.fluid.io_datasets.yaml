@@ -77,7 +77,9 @@ spec:
                                   key:
                                     type: string
                                   namespace:
-                                    description: The Secret's namespace; `default` if empty. It applies only if the referring object has no namespace of its own.
+                                    description: |-
+                                      The Secret's namespace; `default` if empty. It applies only if the referring object has no namespace of its own,
+                                      and to the Secret `NAMESPACE.NAME-options` in `fluvial-system` of an administrator's dataset.
                                     type: string
                                   cluster:
                                     description: The cluster whose API server stores the Secret; only its agent reads it. If empty, the hub stores it.
@@ -139,7 +141,9 @@ spec:
                             key:
                               type: string
                             namespace:
-                              description: The Secret's namespace; `default` if empty. It applies only if the referring object has no namespace of its own.
+                              description: |-
+                                The Secret's namespace; `default` if empty. It applies only if the referring object has no namespace of its own,
+                                and to the Secret `NAMESPACE.NAME-options` in `fluvial-system` of an administrator's dataset.
                               type: string
                             cluster:
                               description: The cluster whose API server stores the Secret; only its agent reads it. If empty, the hub stores it.
@@ -413,7 +417,7 @@ spec:
                       type: integer
                       format: int64
                     restorePoint:
-                      description: Set while the copies of a CopyRule keep the version's files.
+                      description: Set while copies keep the version's files, for a CopyRule or so that a sync can be undone.
                       type: object
                       properties:
                         protectedTime:
@@ -431,10 +435,15 @@ spec:
                           type: string
                           format: date-time
                         keepSeconds:
-                          description: The rule's `keep` in seconds, counted from `supersededTime`.
+                          description: The `keep` of the rule or the sync in seconds, counted from `supersededTime`.
                           type: integer
                           format: int64
                           maximum: 4294967295
+                        keptFor:
+                          description: |-
+                            What has made a restore point. All copies of a CopyRule keep its points. Those of a sync or a follower are only in the
+                            copy that it has changed.
+                          type: string
                       x-kubernetes-preserve-unknown-fields: true
                     madeBy:
                       description: The jobs that wrote the version.
@@ -796,6 +805,10 @@ spec:
                     type: integer
                     format: int64
                     description: The number of entries that a dataset cannot hold, or that vanished from the source.
+                  withoutData:
+                    type: integer
+                    format: int64
+                    description: Those of `leftOut` that hold no data, such as fifos and sockets.
                   reasons:
                     type: object
                     additionalProperties:
@@ -883,7 +896,9 @@ spec:
                                     key:
                                       type: string
                                     namespace:
-                                      description: The Secret's namespace; `default` if empty. It applies only if the referring object has no namespace of its own.
+                                      description: |-
+                                        The Secret's namespace; `default` if empty. It applies only if the referring object has no namespace of its own,
+                                        and to the Secret `NAMESPACE.NAME-options` in `fluvial-system` of an administrator's dataset.
                                       type: string
                                     cluster:
                                       description: The cluster whose API server stores the Secret; only its agent reads it. If empty, the hub stores it.
@@ -1033,10 +1048,10 @@ spec:
                     description: The copies that stay and were verified for this request.
                   allowLoss:
                     type: boolean
-                    description: Whether earlier versions may be lost with the copies. By default they may, unless a CopyRule has protected them.
+                    description: Whether the last copy of a version may be removed.
                   loss:
                     type: string
-                    description: The versions that are lost with the copies, once the request has been checked.
+                    description: What is lost with the copies, once the request has been checked.
                   checkOnly:
                     type: boolean
                     description: Only check the request. Nothing is removed until the request is repeated.
@@ -1166,8 +1181,8 @@ spec:
                               type: string
                         fillsStorage:
                           description: |-
-                            Whether the mirror occupies the whole Storage. There is then no directory beside it for set-aside files, so it
-                            keeps no earlier versions.
+                            Whether the mirror occupies the whole Storage. The Storage then has no claim for it, and its set-aside files lie
+                            inside it.
                           type: boolean
                         restored:
                           description: |-
@@ -1184,6 +1199,11 @@ spec:
                             Objects were written from a copy in a folder, which has no content types, metadata or tags. The next sync from
                             the source adds them.
                           type: boolean
+                        displacingRuns:
+                          description: How many runs of passes have set aside files that no version had. Their agent remembers any later ones.
+                          type: integer
+                          format: int64
+                          maximum: 4294967295
                         pass:
                           description: The DataMigrate whose pass is updating the mirror.
                           type: string
@@ -1487,7 +1507,12 @@ spec:
                             type: integer
                             format: int64
                         isOutdated:
-                          description: Whether these counts are out of date, because a later pass found changes and stopped before it copied them.
+                          description: |-
+                            Whether these counts are out of date, because the source changed during the pass, or a later pass found changes
+                            and stopped before it copied them.
+                          type: boolean
+                        isByRule:
+                          description: Whether a CopyRule or a drain has started the pass.
                           type: boolean
                       x-kubernetes-preserve-unknown-fields: true
                   x-kubernetes-preserve-unknown-fields: true
@@ -1851,7 +1876,9 @@ spec:
                                   key:
                                     type: string
                                   namespace:
-                                    description: The Secret's namespace; `default` if empty. It applies only if the referring object has no namespace of its own.
+                                    description: |-
+                                      The Secret's namespace; `default` if empty. It applies only if the referring object has no namespace of its own,
+                                      and to the Secret `NAMESPACE.NAME-options` in `fluvial-system` of an administrator's dataset.
                                     type: string
                                   cluster:
                                     description: The cluster whose API server stores the Secret; only its agent reads it. If empty, the hub stores it.

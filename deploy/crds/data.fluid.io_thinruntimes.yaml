@@ -2623,7 +2623,9 @@ spec:
                                   key:
                                     type: string
                                   namespace:
-                                    description: The Secret's namespace; `default` if empty. It applies only if the referring object has no namespace of its own.
+                                    description: |-
+                                      The Secret's namespace; `default` if empty. It applies only if the referring object has no namespace of its own,
+                                      and to the Secret `NAMESPACE.NAME-options` in `fluvial-system` of an administrator's dataset.
                                     type: string
                                   cluster:
                                     description: The cluster whose API server stores the Secret; only its agent reads it. If empty, the hub stores it.

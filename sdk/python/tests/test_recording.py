@@ -101,7 +101,7 @@ def test_inputs_and_outputs_are_added_by_hand(client, dataset, table, s3, tmp_pa
     bucket = client.create_dataset("bucket", url, options=s3)
     table("folder")
     with pytest.warns(fluvial.FluvialWarning):
-        table("tagged").tag("v1")
+        table("tagged").tag("v1", allow_loss=True)
     with client.record("export") as run:
         run.add_input(dataset, "tagged@v1", tmp_path / "folder", "postgres://ada:secret@db:5432/shop.public.orders")
         s3fs(s3).pipe(f"{url}/new", b"")

@@ -74,8 +74,10 @@ def test_a_datetime_names_the_version_of_its_time(dataset, storage, source):
 
 
 def test_nothing_falls_back_to_the_newest_data(dataset, source):
-    with pytest.warns(fluvial.FluvialWarning):
+    with pytest.raises(fluvial.Conflict, match="nothing would keep"):
         dataset.tag("v1")
+    with pytest.warns(fluvial.FluvialWarning):
+        dataset.tag("v1", allow_loss=True)
     (source / "readme").write_text("changed")
     with pytest.raises(fluvial.SourceChanged, match=r"rescan\(\)"):
         dataset.read_bytes("readme")
@@ -122,7 +124,7 @@ def test_caches_have_true_figures(dataset, old):
 @pytest.mark.filterwarnings("ignore::fluvial.FluvialWarning")
 @pytest.mark.parametrize("moves", [False, True])
 def test_the_tag_of_a_last_copy_goes_only_with_consent(client, dataset, source, moves):
-    dataset.tag("v1")
+    dataset.tag("v1", allow_loss=True)
     placement = client.create_placement("keep", datasets="numbers@v1", clusters="a").wait(timeout=90)
     (source / "readme").write_text("changed")
     dataset.rescan()

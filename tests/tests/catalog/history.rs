@@ -60,7 +60,7 @@ fn the_unchanged_files_of_a_tag_are_read_from_the_source() {
     write(&up, "data/stays", "old");
     write(&up, "data/changes", "old");
     create(&up, "data");
-    api.run("dataset tag data v1");
+    api.run("dataset tag data v1 --allow-loss");
     write(&up, "data/added", "new");
     api.run("dataset rescan data");
     assert_eq!(api.run("dataset cat data@v1 changes"), "old");
@@ -102,10 +102,10 @@ fn lineage_survives_a_readme_and_marks_what_has_failed_or_gone() {
     };
     job("prepare", "raw@1", "features", "touch /media/f").unwrap();
     write(&up, "features/README.md", "notes");
-    api.run("dataset tag features documented");
+    api.run("dataset tag features documented --allow-loss");
     job("fit", "features@documented", "model", "touch /media/weights; exit 3").unwrap_err();
     write(&up, "model/README.md", "card");
-    api.run("dataset tag model prod");
+    api.run("dataset tag model prod --allow-loss");
     assert!(api.run("dataset lineage raw").contains("fit (failed)"));
 
     api.kubectl(&["delete", "dataprocesses", "--all"]).unwrap();

@@ -103,7 +103,8 @@ fn sync_plans_limits_deletions_and_leaves_other_files_alone() {
     run(api, "dataset cat d:9", 0, "file 9");
     run(api, "sync d --to two --wait", 1, "use --allow-stale");
     assert!(!run(api, "sync d --to two --wait --allow-stale", 0, "took version").contains("up to date"));
-    run(api, "migrate d --to two --mode move --wait", 0, "took version");
+    run(api, "migrate d --to two --mode move --wait", 1, "migrate d@2");
+    run(api, "migrate d@2 --to two --mode move --wait", 0, "");
     assert_eq!(states(api), ["one mirror Ready", "two copy Ready", "two mirror Ready"]);
     assert!(!up.folder().join("two/d/theirs").exists());
     run(api, "dataset delete d --remove-copies --allow-loss", 0, "deleted");

@@ -40,7 +40,6 @@ use crate::engine::EngineError;
 /// Whom a range is for.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Purpose {
-    /// A reader that uses the range as it is.
     Range,
     /// A reader that checks the digest of the whole file.
     Download,

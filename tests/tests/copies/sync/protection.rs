@@ -205,7 +205,7 @@ fn a_cloud_is_lost_with_its_agent_and_its_bucket() {
 
     fleet.kill_member("east");
     east.hang();
-    run(api, "dataset tag safe late", 0, "the tag is not yet recorded in east");
+    run(api, "dataset tag safe@1 late", 0, "the tag is not yet recorded in east");
     let healed = "select dataset || ' ' || storage from copies where dataset = 'safe' and kind = 'mirror' and state = 'Ready' order by 1";
     until_rows(api, healed, &["safe north", "safe west"]);
     until_rows(api, AT_RISK, &["disk", "gone"]);

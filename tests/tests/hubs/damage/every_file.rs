@@ -131,7 +131,7 @@ fn a_hub_answers_rightly_or_names_its_damaged_file() {
 #[test]
 fn a_hub_gets_lost_manifests_back_from_an_agent() {
     let mut federation = fleet();
-    federation.api.run("dataset tag d v1");
+    federation.api.run("dataset tag d v1 --allow-loss");
     fs::write(federation.folder().join("source/later.txt"), "more").unwrap();
     federation.api.run("dataset rescan d --wait");
     federation.stop_member("a");

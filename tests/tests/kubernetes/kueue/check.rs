@@ -154,7 +154,7 @@ pub fn run(bed: &mut Bed) {
         assert_eq!(object(cluster, &workload_path(name))["status"]["admissionChecks"][0]["message"], "", "{name}");
     }
     until_cached(cluster, "texts", "0.0%");
-    hub.fluvial(&["dataset", "tag", "texts", "v1"]).unwrap();
+    hub.fluvial(&["dataset", "tag", "texts", "v1", "--allow-loss"]).unwrap();
     hub.fluvial(&["placement", "create", "v1", "--dataset=texts@v1", "--cluster=k", "--on-demand"]).unwrap();
     cluster.wait_until("dataset", "texts.v1", "/status/phase", |phase| phase == "Bound");
     set_status(cluster, &["pinned"], &reserved("data", 0));

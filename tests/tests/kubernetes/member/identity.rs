@@ -160,7 +160,7 @@ fn dataset_returns_only_to_the_same_dataset_of_the_same_cluster() {
     let api = &federation.api;
     run(api, &format!("storage create away --cluster=k --uri file://{}/away", federation.folder().display())).unwrap();
     run(api, "sync copied --to away --wait").unwrap();
-    run(api, "dataset tag tagged v1").unwrap();
+    run(api, "dataset tag tagged v1 --allow-loss").unwrap();
     let uid_once_in = |api: &Api, name: &str, cluster: Option<&str>| {
         let is_there = |metadata: &Value| metadata["labels"]["fluvial.io/cluster"].as_str() == cluster;
         api.wait_until("dataset", name, "/metadata", is_there)["metadata"]["uid"].clone()

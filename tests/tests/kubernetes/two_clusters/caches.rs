@@ -32,7 +32,7 @@ pub fn a_writable_dataset_of_a_is_read_only_in_b_and_says_why(fleet: &Fleet) {
 
 pub fn a_tag_returns_to_a_from_the_nodes_of_b(fleet: &Fleet) {
     let folder = claim_dataset(&fleet.a, "drafts", "the first draft");
-    fleet.team.fluvial(&["dataset", "tag", "drafts", "v1"]).unwrap();
+    fleet.team.fluvial(&["dataset", "tag", "drafts", "v1", "--allow-loss"]).unwrap();
     fleet.place_in_b("drafts@v1");
     fs::write(folder.join("file"), "another draft").unwrap();
     fleet.team.fluvial(&["dataset", "rescan", "drafts", "--wait"]).unwrap();
@@ -51,11 +51,11 @@ pub fn the_last_cache_of_a_version_is_read_and_dropped_only_with_consent(fleet: 
     team("dataset rescan maps --wait", 0, "");
 
     team("dataset cat maps@1 file", 0, "the first map");
-    team("delete placement first-map", 1, "has the last copy of maps@1");
+    team("delete placement first-map", 1, "lose the last copy of maps@1");
     let edit =
         fleet.team.kubectl(&["patch", "placement", "first-map", "--type=merge", r#"--patch={"spec":{"version":"2"}}"#]);
     assert!(edit.as_ref().is_err_and(|refusal| refusal.contains("last copy of maps@1")), "{edit:?}");
-    team("delete dataset maps", 1, "has the last copy of maps@1");
+    team("delete dataset maps", 1, "lose the last copy of maps@1");
     run(&fleet.admin, "cluster remove b", 1, "vision/maps@1");
 
     let rescued = fleet.a.claim(TEAM, "rescued");
@@ -66,7 +66,7 @@ pub fn the_last_cache_of_a_version_is_read_and_dropped_only_with_consent(fleet: 
     team("dataset rollback maps@1", 0, "");
     until_pods_read(&fleet.a, "maps", "the first map");
     team("dataset rollback maps --release", 0, "");
-    team("delete placement first-map --allow-loss", 0, "the last copy of maps@1 was in a cache");
+    team("delete placement first-map --allow-loss", 0, "is given up");
 }
 
 #[track_caller]

@@ -42,7 +42,7 @@ pub fn a_pod_in_b_reads_a_private_bucket_of_a(fleet: &Fleet) {
 /// version of the dataset.
 pub fn a_tag_in_b_keeps_its_files_when_the_claim_changes(fleet: &Fleet) {
     let folder = claim_dataset(&fleet.a, "labels", "the first labels");
-    fleet.team.fluvial(&["dataset", "tag", "labels", "v1"]).unwrap();
+    fleet.team.fluvial(&["dataset", "tag", "labels", "v1", "--allow-loss"]).unwrap();
 
     fleet.place_in_b("labels@v1");
     fs::write(folder.join("file"), "the corrected labels").unwrap();
@@ -54,7 +54,7 @@ pub fn a_tag_in_b_keeps_its_files_when_the_claim_changes(fleet: &Fleet) {
     let read = wait_for(DEADLINE, "the last copy", || fleet.team.fluvial(&["dataset", "cat", "labels@v1", "file"]));
     assert_eq!(read, "the first labels");
     for command in ["dataset untag labels v1", "dataset tag labels@2 v1 --force"] {
-        run(&fleet.team, command, 1, "only a cache has version 1");
+        run(&fleet.team, command, 1, "the last copy of labels@v1");
     }
     run(&fleet.team, "dataset versions labels", 0, "cache in b");
     run(&fleet.team, "dataset untag labels v1 --allow-loss", 0, "removed");

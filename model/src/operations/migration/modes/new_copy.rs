@@ -6,6 +6,7 @@ use super::check;
 use crate::copies::{copy_state, kept};
 use crate::datasets::dataset_controller::rescan;
 use crate::display::human_bytes;
+use crate::kinds::copyrule::FOR_RULE;
 use crate::kinds::datamigrate::{CheckResult, MigratePlan};
 use crate::kinds::{CopyState, Dataset, DatasetCopy, MigrateMode, MigrateVerify, OperationPhase, Progress};
 use crate::operations::migration::context::{Next, State, failure};
@@ -45,6 +46,9 @@ pub(crate) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
         };
         if let Some(why) = wait_reason {
             return state.wait(why);
+        }
+        if let Some(why) = stale_refusal(state, dataset) {
+            return state.fail(Reason::SourceUnreadable, &why);
         }
     }
 
@@ -87,6 +91,16 @@ pub(crate) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
         route::prefer_objects(&mut sources, &uri);
     }
     start::copy(state, &Request { dataset, target, uri, task, verify: spec.verify }, &sources)
+}
+
+/// Why a user's migration may not take a copy for the current version: the scan that was to confirm it has failed.
+fn stale_refusal(state: &State<'_>, dataset: &Dataset) -> Option<String> {
+    let is_by_user = !state.inputs.operation.metadata.annotations.contains_key(FOR_RULE);
+    let takes_copy = is_by_user && state.status.operation.scan.is_some() && !dataset.sources().is_empty();
+    let why = rescan::problem(&state.dataset_status, state.inputs.clusters).filter(|_| takes_copy)?;
+    let (name, version) = (&dataset.metadata.name, state.dataset_status.version);
+    let time = rescan::version_time(&state.dataset_status);
+    Some(format!("the sources could not be listed: {why}; to copy what they had at {time}, migrate {name}@{version}"))
 }
 
 /// Handles a target that, according to the catalog, already has the version. The copy's files are listed to confirm

@@ -89,25 +89,29 @@ fn failed(reason: &str, retrying: bool) -> MigrateReport {
 
 // Promise: migrations/source-first
 #[test]
-fn a_home_is_taken_for_current_only_after_a_scan_or_with_the_reason_why_there_was_none() {
+fn a_home_is_taken_for_current_only_after_a_scan() {
     for (readable, scanner, remark) in [
         ("True", ClusterState::Ready, "the sources had version full at 1970-01-01T00:00:00Z"),
         (
             "False",
             ClusterState::Ready,
-            "took version full of 1970-01-01T00:00:00Z, because the sources could not be listed (gone)",
+            "the sources could not be listed: gone; to copy what they had at 1970-01-01T00:00:00Z, migrate",
         ),
-        ("True", ClusterState::Unreachable, "(cluster a is not connected)"),
+        ("True", ClusterState::Unreachable, "cluster a is not connected"),
     ] {
         let mut run = Run::after(MigrateMode::Copy, MigrateMode::Copy);
         assert_eq!([run.wait(0), run.wait(60)], [OperationPhase::Pending; 2]);
         assert_eq!(run.known().scan.scans_requested, 1);
         run.answer_scan(readable);
         run.world.clusters.get_mut("a").unwrap().status.as_mut().unwrap().state = scanner;
-        run.step(None);
-        assert_eq!(*run.work().task(), Task::Check);
-        let (phase, message) = run.step(Some(passed("", Changes::default())));
-        assert!(phase == OperationPhase::Complete && message.contains(remark), "{message}");
+        let (mut phase, mut message) = run.step(None);
+        let is_confirmed = remark.starts_with("the sources had");
+        if is_confirmed {
+            assert_eq!(*run.work().task(), Task::Check);
+            (phase, message) = run.step(Some(passed("", Changes::default())));
+        }
+        let expected_phase = if is_confirmed { OperationPhase::Complete } else { OperationPhase::Failed };
+        assert!(phase == expected_phase && message.contains(remark), "{message}");
     }
 }
 

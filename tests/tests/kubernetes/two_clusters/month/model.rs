@@ -50,8 +50,8 @@ impl<'a> Model<'a> {
 
     fn tag_and_place(&mut self) {
         let version = self.newest;
-        self.fluvial(&format!("dataset tag NAME@{version} v{version}"));
-        self.fluvial(&format!("dataset tag NAME@{version} prod --force"));
+        self.fluvial(&format!("dataset tag NAME@{version} v{version} --allow-loss"));
+        self.fluvial(&format!("dataset tag NAME@{version} prod --force --allow-loss"));
         self.fluvial(&format!("placement create NAME-{version} --dataset NAME@prod --cluster b"));
         self.tagged = version;
         self.placed.push(version);
