@@ -3,7 +3,7 @@
 
     deploy/release.py [--program FILE] [--out FOLDER]
 
-Without --program it builds one with `cargo build --release`, which takes long. It needs cargo and Python 3.11 or newer.
+Without --program it builds one with `cargo build --release`, which takes long. It needs cargo and Python 3.15 or newer.
 The program needs glibc (the version is in the wheel's name) and libgcc where it runs; the image has both.
 """
 

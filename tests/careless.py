@@ -83,7 +83,7 @@ class Fleet:
         cleanup.callback(hub.kill)
         return hub
 
-    def editor(self, name: str, team: str) -> "User":
+    def editor(self, name: str, team: str) -> User:
         kubeconfig = self.run(f"user create {name} --token")
         group = "rbac.authorization.k8s.io"
         binding = {

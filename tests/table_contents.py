@@ -118,7 +118,7 @@ def check_public_files(fleet: Fleet, work: Path, public: Path) -> list[str]:
     for number, path in enumerate(sorted(public.rglob("*.parquet"))):
         try:
             expected = of_parquet(path)
-        except (pa.ArrowException, OSError):
+        except pa.ArrowException, OSError:
             print(f"PyArrow cannot read {path.name}")
             continue
         (folder := work / f"file-{number}").mkdir()

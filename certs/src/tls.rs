@@ -204,7 +204,9 @@ fn protocols(alpn: &[&[u8]]) -> Vec<Vec<u8>> {
     alpn.iter().map(|protocol| protocol.to_vec()).collect()
 }
 
-fn provider() -> Arc<CryptoProvider> {
+/// The cryptography of all TLS connections.
+#[expect(deprecated, reason = "ring has no post-quantum key exchange, but its replacement needs CMake to build")]
+pub fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }
 

@@ -139,7 +139,7 @@ fn main() -> ExitCode {
     let is_service = arguments.command.is_server() && !matches!(arguments.command, Command::Up(_));
     start_logging(&arguments.command, is_service);
     // Several libraries include a crypto provider, so choose one before any of them uses TLS.
-    if rustls::crypto::ring::default_provider().install_default().is_err() {
+    if (*fluvial_certs::tls::provider()).clone().install_default().is_err() {
         fluvial_client::eprintln_or_drop!("error: a TLS provider was installed before ours");
         return ExitCode::FAILURE;
     }

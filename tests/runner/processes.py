@@ -26,7 +26,7 @@ class Program:
         self.started = time.monotonic()
         self.process = subprocess.Popen(command, env={**os.environ, **(environment or {})})
 
-    def __enter__(self) -> "Program":
+    def __enter__(self) -> Program:
         return self
 
     def __exit__(self, *_: object) -> None:

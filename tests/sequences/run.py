@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any, Protocol, TypeVar
+from typing import Any, Protocol
 
 from . import oracle
 from .processes import SetupError, interrupted
@@ -16,8 +16,6 @@ from .s3 import Minio
 from .steps import NotApplicableError, Step
 from .stores import Stores
 from .world import Consent, ViolationError, World
-
-AnyStep = TypeVar("AnyStep")
 
 
 @dataclass(frozen=True)
@@ -44,7 +42,7 @@ class Run:
     def steps(self) -> list[object]:
         return [record.step for record in self.records if record.outcome != "skipped"]
 
-    def take(self, steps: Sequence[AnyStep], take_one: Callable[[AnyStep], Record]) -> None:
+    def take[AnyStep](self, steps: Sequence[AnyStep], take_one: Callable[[AnyStep], Record]) -> None:
         for step in steps:
             if interrupted.is_set():
                 raise SetupError("interrupted")

@@ -55,7 +55,7 @@ class Location:
     name: str
     cluster: str = "a"
 
-    def join(self, path: str) -> "Location":
+    def join(self, path: str) -> Location:
         return Location(f"{self.name}/{path}".rstrip("/"), self.cluster)
 
     @property

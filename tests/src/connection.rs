@@ -83,7 +83,7 @@ pub fn client_tls(roots: &[u8], chain: &[u8], key: &[u8]) -> Result<ClientConfig
     let chain =
         CertificateDer::pem_slice_iter(chain).collect::<Result<Vec<_>, _>>().context("reading the certificate")?;
     let key = PrivateKeyDer::from_pem_slice(key).context("reading the key")?;
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = fluvial_certs::tls::provider();
     let config = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;
     Ok(config.with_root_certificates(store).with_client_auth_cert(chain, key)?)
 }

@@ -141,7 +141,7 @@ impl Drop for Reader {
 
 /// Returns the text that a terminal shows after receiving `bytes`, without colours or the erased progress bar.
 fn on_screen(bytes: &[u8]) -> String {
-    let mut terminal = vt100::Parser::new(500, COLUMNS, 0);
+    let mut terminal = vt100::Parser::new(500.try_into().unwrap(), COLUMNS.try_into().unwrap(), 0);
     terminal.process(bytes);
     let rows: Vec<String> = terminal.screen().rows(0, COLUMNS).map(|row| format!("{}\n", row.trim_end())).collect();
     let used = rows.iter().rposition(|row| row != "\n").map_or(0, |last| last + 1);

@@ -9,8 +9,8 @@ use proc_macro::TokenStream;
 use quote::{format_ident, quote};
 use syn::visit_mut::{self, VisitMut};
 use syn::{
-    Block, FnArg, ImplItem, Item, Lifetime, ParenthesizedGenericArguments, Receiver, ReturnType, Signature, TraitItem,
-    TypeBareFn, TypeReference, parse_macro_input, parse_quote,
+    Block, FnArg, ImplItem, Item, Lifetime, ParenthesizedGenericArguments, Receiver, ReceiverKind, ReturnType,
+    Signature, TraitItem, TypeFnPtr, TypeReference, parse_macro_input, parse_quote,
 };
 
 /// Makes each `async fn` of a trait, or of an implementation of that trait, return a boxed future that is `Send`.
@@ -114,7 +114,7 @@ impl Elided {
 
 impl VisitMut for Elided {
     fn visit_receiver_mut(&mut self, receiver: &mut Receiver) {
-        if let Some((_, lifetime @ None)) = &mut receiver.reference {
+        if let ReceiverKind::Reference(_, lifetime @ None, _) = &mut receiver.kind {
             *lifetime = Some(self.take());
         }
         visit_mut::visit_receiver_mut(self, receiver);
@@ -136,5 +136,5 @@ impl VisitMut for Elided {
     // Skip `Fn(&T)` and `fn(&T)`: their elided lifetimes belong to each call of that function, not to the method.
     fn visit_parenthesized_generic_arguments_mut(&mut self, _: &mut ParenthesizedGenericArguments) {}
 
-    fn visit_type_bare_fn_mut(&mut self, _: &mut TypeBareFn) {}
+    fn visit_type_fn_ptr_mut(&mut self, _: &mut TypeFnPtr) {}
 }

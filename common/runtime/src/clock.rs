@@ -172,11 +172,10 @@ pub fn track(directory: &Path) -> impl Future<Output = ()> + Send + use<> {
 
 /// Whether this thread runs a simulation. Its machines share a process but not a clock, so the clock is not tracked.
 fn is_simulated() -> bool {
-    #[cfg(debug_assertions)]
-    if crate::simulation::with(|_| ()).is_some() {
-        return true;
+    cfg_select! {
+        debug_assertions => crate::simulation::with(|_| ()).is_some(),
+        _ => false,
     }
-    false
 }
 
 fn log_jump_change(state: State, settle: Duration) {

@@ -41,7 +41,7 @@ pub(crate) fn enqueue(context: &PlannerContext, change: &mut Change, before: &Da
 
 /// Delivers the events in the outbox for as long as this hub leads.
 pub(crate) async fn deliver(context: &PlannerContext) -> Infallible {
-    let Some(server) = &context.lineage_server else { return std::future::pending().await };
+    let Some(server) = &context.lineage_server else { std::future::pending().await };
     let mut backoff = Backoff::new(POLL_INTERVAL, MAX_BACKOFF);
     loop {
         tokio::time::sleep(backoff.next_delay()).await;

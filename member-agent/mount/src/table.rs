@@ -93,7 +93,7 @@ impl Table {
         let file = File::from(file);
         let mut bytes = vec![0; usize::try_from(file.metadata()?.len()).unwrap_or(usize::MAX)];
         file.read_exact_at(&mut bytes, 0)?;
-        let mut records = bytes.chunks_exact(RECORD_BYTES).map(numbers);
+        let mut records = bytes.as_chunks::<RECORD_BYTES>().0.iter().map(|record| numbers(record));
         let Some([MAGIC, last_backing_id, ..]) = records.next() else {
             return Err(io::Error::new(io::ErrorKind::InvalidData, "the open file table belongs to another version"));
         };
@@ -188,8 +188,8 @@ impl Table {
 
     fn write(&self, at: u64, record: [u64; 4]) -> io::Result<()> {
         let mut bytes = [0; RECORD_BYTES];
-        for (place, number) in bytes.chunks_exact_mut(8).zip(record) {
-            place.copy_from_slice(&number.to_ne_bytes());
+        for (place, number) in bytes.as_chunks_mut().0.iter_mut().zip(record) {
+            *place = number.to_ne_bytes();
         }
         self.file.write_all_at(&bytes, at * RECORD_BYTES as u64)
     }
@@ -198,8 +198,8 @@ impl Table {
 /// Decodes a record into its four numbers.
 fn numbers(record: &[u8]) -> [u64; 4] {
     let mut numbers = [0; 4];
-    for (number, bytes) in numbers.iter_mut().zip(record.chunks_exact(8)) {
-        *number = u64::from_ne_bytes(bytes.try_into().unwrap_or_default());
+    for (number, bytes) in numbers.iter_mut().zip(record.as_chunks().0) {
+        *number = u64::from_ne_bytes(*bytes);
     }
     numbers
 }

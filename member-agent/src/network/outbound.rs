@@ -46,7 +46,7 @@ impl Proxy {
         let uri: Uri = format!("https://{address}").parse().ok()?;
         let url = self.0.for_tunnel(uri.host()?, uri.port_u16().unwrap_or(443))?;
         // The proxy has been chosen already. The `Matcher` is used only to split its URL into address and credentials.
-        Matcher::builder().https(url).build().intercept(&uri)
+        Matcher::builder().https(url).build_lossy().intercept(&uri)
     }
 
     /// Connects through the proxy if there is one for `address`. If the proxy fails or is slow, a direct connection is

@@ -199,6 +199,7 @@ impl Dispatcher {
 
     /// Makes one attempt at an assignment. An error comes with the work, if that was found, because the kind of work
     /// decides how the failure is reported and retried.
+    #[expect(clippy::result_large_err, reason = "the error is returned once for each attempt")]
     async fn attempt(
         &self,
         id: &str,

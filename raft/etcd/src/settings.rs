@@ -113,7 +113,7 @@ impl Settings {
             let certificate_error = |source| SettingsError::Certificate { path: ca_path.clone(), source };
             roots.add(certificate).map_err(certificate_error)?;
         }
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = fluvial_certs::tls::provider();
         let builder = ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
             .map_err(SettingsError::Tls)?

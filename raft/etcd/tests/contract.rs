@@ -118,7 +118,7 @@ async fn the_contract_suite_passes_on_a_second_hub_in_a_shared_etcd() {
     let other = EtcdStore::open(other).await.unwrap();
     let writing = other.clone();
     let noise = tokio::spawn(async move {
-        for number in 0_u64.. {
+        for number in 0..u64::MAX {
             crate::common::put(&writing, "/noise", &number.to_string()).await;
             tokio::time::sleep(Duration::from_millis(2)).await;
         }

@@ -1,6 +1,6 @@
 """A dataset's front page: its owner, readers, tables and README, and digests without a copy."""
 
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 
 import pandas as pd
 import pytest
@@ -25,7 +25,7 @@ def test_about_waits_for_the_tables(client, files):
     about = trips.about()
     assert (about.owner, about.description, about.version) == ("mobility", "Rides", 1)
     assert (about.contents_state, about.contents_version) == ("Described", 1)
-    assert about.changed <= datetime.now(timezone.utc)
+    assert about.changed <= datetime.now(UTC)
     assert {fluvial.Reader("User", "ada"), fluvial.Reader("Group", "lab")} <= set(about.readers)
     assert about.readme == fluvial.Readme("README.md", "# Taxi rides\n", False)
     [table] = about.tables

@@ -1,7 +1,7 @@
 """What the command line's other commands do, from Python."""
 
 import subprocess
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 
 import httpx2
 import pytest
@@ -104,7 +104,7 @@ def test_the_hub_takes_every_setting(client):
         "bulk",
     ]
     assert client.list_runs() == []
-    end = datetime(2099, 1, 1, tzinfo=timezone.utc)
+    end = datetime(2099, 1, 1, tzinfo=UTC)
     spec = client.create_placement(
         "p", datasets="later", tolerate="gpu", on_demand=True, expires_at=end, expire_after_idle="1d"
     ).spec

@@ -9,7 +9,6 @@ from support import s3fs, unique
 import fluvial
 from fluvial._specs import Backend
 from fluvial._sync.watch import differences
-from fluvial._util import parse_time
 
 
 def test_a_datasets_life(client, dataset, source, monkeypatch):
@@ -144,7 +143,7 @@ def test_queries(client, dataset):
     assert "<b>" in repr(result) and "&lt;b&gt;" in result._repr_html_()
     times = client.query("select created_at, checked_at from datasets where namespace = ?", client.namespace)
     assert times.arrow().equals(times.polars().to_arrow()) and times.arrow()["checked_at"].null_count == 1
-    created = parse_time(dataset.manifest["metadata"]["creationTimestamp"])
+    created = datetime.fromisoformat(dataset.manifest["metadata"]["creationTimestamp"])
     assert times.pandas().created_at[0] == created and times.polars()["created_at"].eq(created).all()
     night = datetime(2026, 1, 2, 1, 0, 0, 500_000, timezone(timedelta(hours=1)))
     values = (night, timedelta(seconds=-0.5), night.date(), 1, 2)

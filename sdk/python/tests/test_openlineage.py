@@ -2,7 +2,7 @@
 
 import uuid
 from contextlib import closing
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 
 import pytest
 import requests
@@ -37,7 +37,7 @@ class Scheduler:
         self._client = OpenLineageClient(transport=self._transport)
 
     def emit(self, state, run, name, inputs=(), outputs=()):
-        now = datetime.now(timezone.utc).isoformat()
+        now = datetime.now(UTC).isoformat()
         schema = schema_dataset.SchemaDatasetFacet(fields=[schema_dataset.SchemaDatasetFacetFields("km", "int")])
         event = RunEvent(
             eventType=state,

@@ -2,7 +2,7 @@
 
 import errno
 import pickle
-from datetime import date, datetime, timedelta, timezone
+from datetime import UTC, date, datetime, timedelta, timezone
 from functools import partial
 
 import fsspec
@@ -57,9 +57,9 @@ def test_a_datetime_names_the_version_of_its_time(dataset, storage, source):
     dataset.sync(storage).run().wait()
     first = dataset.tag("v1")
     # The hub keeps whole seconds.
-    until(lambda: datetime.now(timezone.utc) > first.time + timedelta(seconds=1))
-    then = datetime.now(timezone.utc)
-    until(lambda: datetime.now(timezone.utc) > then + timedelta(seconds=1))
+    until(lambda: datetime.now(UTC) > first.time + timedelta(seconds=1))
+    then = datetime.now(UTC)
+    until(lambda: datetime.now(UTC) > then + timedelta(seconds=1))
     (source / "readme").write_text("changed")
     dataset.sync(storage).run().wait()
     tokyo = timezone(timedelta(hours=9))

@@ -14,7 +14,7 @@ from ..plan import Plan
 from ..stores import Location, below, inside
 from ..world import Consent, World
 
-KINDS: dict[str, type["Step"]] = {}
+KINDS: dict[str, type[Step]] = {}
 DONE = Result(True, b"", "")
 
 
@@ -45,7 +45,7 @@ class Step(ABC):
         return f"{type(self).__name__}({', '.join(f'{name}={getattr(self, name)!r}' for name in given)})"
 
     @classmethod
-    def draw(cls, plan: Plan) -> "Step":
+    def draw(cls, plan: Plan) -> Step:
         return cls()
 
     @abstractmethod

@@ -31,7 +31,7 @@ FOLLOWER_SECONDS = 30
 
 @dataclass
 class Session:
-    runner: "Runner"
+    runner: Runner
     directory: Path
     started: Pair | None = None
     violations: list[ViolationError] = field(default_factory=list)

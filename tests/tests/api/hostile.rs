@@ -81,7 +81,7 @@ fn without_certificate(target: &Target) -> ClientConfig {
     for root in rustls_pki_types::CertificateDer::pem_slice_iter(&pem) {
         roots.add(root.unwrap()).unwrap();
     }
-    let provider = std::sync::Arc::new(rustls::crypto::ring::default_provider());
+    let provider = fluvial_certs::tls::provider();
     let config = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions().unwrap();
     config.with_root_certificates(roots).with_no_client_auth()
 }

@@ -75,12 +75,19 @@ const ALLOWED_DEPENDENCIES: &[AllowedDependencies] = &[
     },
     AllowedDependencies {
         from: "fluvial-etcd",
-        to: &["fluvial-base", "fluvial-proto", "fluvial-raft"],
+        to: &["fluvial-base", "fluvial-certs", "fluvial-proto", "fluvial-raft"],
         why: "the etcd store shares the Raft store's trait, catalog and contract tests, and must not depend on the hub",
     },
     AllowedDependencies {
         from: "fluvial-transfer",
-        to: &["fluvial-blocks", "fluvial-checksums", "fluvial-base", "fluvial-proto", "fluvial-runtime"],
+        to: &[
+            "fluvial-blocks",
+            "fluvial-certs",
+            "fluvial-checksums",
+            "fluvial-base",
+            "fluvial-proto",
+            "fluvial-runtime",
+        ],
         why: "the transfer layer is below the engines that use it",
     },
     AllowedDependencies {
@@ -110,7 +117,7 @@ const ALLOWED_DEPENDENCIES: &[AllowedDependencies] = &[
     },
     AllowedDependencies {
         from: "fluvial-operator",
-        to: &["fluvial-model", "fluvial-proto"],
+        to: &["fluvial-certs", "fluvial-model", "fluvial-proto"],
         why: "the operator talks to Kubernetes and must not depend on the engine crate",
     },
     AllowedDependencies {

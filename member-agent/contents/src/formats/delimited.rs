@@ -80,7 +80,7 @@ impl Shape {
 
     /// Chooses the delimiter that splits the most rows into the same number of fields. `usual` wins a tie.
     fn best(body: Body<'_>, usual: u8) -> Self {
-        let shapes = [b'|', b';', b'\t', b','].into_iter().map(|delimiter| Self::of(body, delimiter));
+        let shapes = b"|;\t,".iter().map(|&delimiter| Self::of(body, delimiter));
         let best = shapes.max_by_key(|shape| (shape.width > 1, shape.rows, shape.width, shape.delimiter == usual));
         best.unwrap_or_else(|| Self::of(body, usual))
     }

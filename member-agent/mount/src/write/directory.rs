@@ -483,8 +483,6 @@ impl OpenFile for Open {
 
 #[cfg(test)]
 mod tests {
-    use std::os::unix::fs::PermissionsExt as _;
-
     use super::*;
 
     // Promise: security/identity-files

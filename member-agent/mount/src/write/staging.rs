@@ -118,7 +118,7 @@ impl Staging {
     /// `ENOSPC` if the limit would be exceeded.
     pub fn take(&self, bytes: u64) -> io::Result<()> {
         let fits = |used: u64| used.checked_add(bytes).filter(|used| *used <= self.0.most);
-        let reserve = || self.0.used.fetch_update(Ordering::AcqRel, Ordering::Acquire, fits).is_ok();
+        let reserve = || self.0.used.try_update(Ordering::AcqRel, Ordering::Acquire, fits).is_ok();
         while !reserve() {
             if !self.evict() {
                 // Another thread may have released space while this one searched for data to evict.

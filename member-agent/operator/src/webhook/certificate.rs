@@ -53,7 +53,7 @@ impl Certificate {
 
     /// A TLS server config with this certificate.
     pub(super) fn server(&self) -> Result<Arc<ServerConfig>, Error> {
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = fluvial_certs::tls::provider();
         let key = PrivateKeyDer::Pkcs8(self.key.serialize_der().into());
         let config = ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;
         let mut config = config.with_no_client_auth().with_single_cert(vec![self.certificate.der().clone()], key)?;

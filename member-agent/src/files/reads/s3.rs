@@ -291,6 +291,7 @@ impl S3 for Api {
             name: Some(name),
             creation_date: Some(dto::Timestamp::default()),
             bucket_region: None,
+            bucket_arn: None,
         };
         let buckets = Some(names.into_iter().map(bucket).collect());
         Ok(S3Response::new(dto::ListBucketsOutput { buckets, ..Default::default() }))

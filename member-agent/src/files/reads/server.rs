@@ -136,5 +136,5 @@ async fn respond(service: S3Service, request: Request<Incoming>) -> Result<HttpR
     } else {
         ReadError::Denied("this endpoint is read-only".to_owned())
     };
-    S3Error::from(error).to_http_response().map_err(|error| HttpError::new(Box::new(error)))
+    S3Error::from(error).to_http_response().map_err(|error| HttpError::from_std_error(Box::new(error)))
 }

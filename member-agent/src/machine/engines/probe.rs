@@ -26,7 +26,7 @@ pub(super) struct Prober {
 impl Prober {
     pub(super) fn new() -> io::Result<Self> {
         // Installing the TLS provider fails only if one is installed already, so the error is ignored.
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        let _ = (*fluvial_certs::tls::provider()).clone().install_default();
         let http = reqwest::Client::builder().no_proxy().tls_certs_only([]).build().map_err(io::Error::other)?;
         Ok(Self { http, threads: Arc::new(Semaphore::new(BLOCKED_THREADS)) })
     }

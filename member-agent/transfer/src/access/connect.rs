@@ -116,14 +116,18 @@ impl Trust {
     ) -> Result<reqwest::Client, String> {
         // Installing a crypto provider fails if one is already installed. That is harmless, because every crate of the
         // workspace installs this same one.
-        let _ = rustls::crypto::ring::default_provider().install_default();
-        let tls = rustls::ClientConfig::builder();
+        let provider = fluvial_certs::tls::provider();
+        let _ = (*provider).clone().install_default();
+        let tls = rustls::ClientConfig::builder_with_provider(provider.clone()).with_safe_default_protocol_versions();
+        let tls = tls.map_err(|error| error.to_string())?;
         let mut roots = self.system.current();
         let tls = if self.given.is_empty() {
             tls.with_root_certificates(roots)
         } else {
             Arc::make_mut(&mut roots).add_parsable_certificates(self.given.iter().cloned());
-            let chain_verifier = WebPkiServerVerifier::builder(roots).build().map_err(|error| error.to_string())?;
+            let chain_verifier = WebPkiServerVerifier::builder_with_provider(roots, provider)
+                .build()
+                .map_err(|error| error.to_string())?;
             tls.dangerous().with_custom_certificate_verifier(Arc::new(Verifier {
                 chains: chain_verifier,
                 given: self.given.clone(),

@@ -224,7 +224,7 @@ impl StorageBackend for Hooked {
         self.ask(Call::Wrote(path, offset)).map(|()| receipt)
     }
     async fn complete(&self, path: &RelativePath, upload: &str, file: &File, receipts: &[String]) -> Result<Written> {
-        if self.late_parts.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1)).is_ok() {
+        if self.late_parts.try_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1)).is_ok() {
             self.writer.put_part(path, upload, 0, 0, Bytes::from(vec![7; 5 << 20])).await?;
         }
         Ok(Written { checked: false, ..self.writer.complete(path, upload, file, receipts).await? })

@@ -167,7 +167,7 @@ impl Minio {
         let bucket = rusty_s3::Bucket::new(url, rusty_s3::UrlStyle::Path, BUCKET, "us-east-1").unwrap();
         let credentials = rusty_s3::Credentials::new("tester", "tester-secret");
         let put = rusty_s3::S3Action::sign(&bucket.put_object(Some(&credentials), key), Duration::from_secs(60));
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        let _ = (*fluvial_certs::tls::provider()).clone().install_default();
         let answer =
             reqwest::Client::new().put(put).body(body).header("content-length", body.len()).send().await.unwrap();
         assert!(answer.status().is_success(), "{key}: {}", answer.status());

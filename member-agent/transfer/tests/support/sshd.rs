@@ -191,7 +191,7 @@ fn pump(mut from: impl Read, mut to: impl Write, stream: &TcpStream, line: &Line
     while let Ok(count @ 1..) = from.read(&mut buffer) {
         total += count as u64;
         let is_cut = (1..total).contains(&line.cut_after.load(SeqCst))
-            && line.cuts.fetch_update(SeqCst, SeqCst, |left| left.checked_sub(1)).is_ok();
+            && line.cuts.try_update(SeqCst, SeqCst, |left| left.checked_sub(1)).is_ok();
         if is_cut || to.write_all(&buffer[..count]).is_err() {
             break;
         }

@@ -28,7 +28,10 @@ pub fn serve(folder: &Path, capabilities: ServerCapabilities) -> String {
 /// Like [`serve`], with TLS; returns a location that trusts the server.
 pub fn serve_tls(folder: &Path, capabilities: ServerCapabilities) -> Location {
     let own = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
-    let config = ServerConfig::builder().with_no_client_auth();
+    let config = ServerConfig::builder_with_provider(fluvial_certs::tls::provider())
+        .with_safe_default_protocol_versions()
+        .unwrap()
+        .with_no_client_auth();
     let config = Arc::new(config.with_single_cert(vec![own.cert.der().clone()], own.signing_key.into()).unwrap());
     let secure = move |stream| StreamOwned::new(ServerConnection::new(config.clone()).unwrap(), stream);
     let mut location = Location::new(format!("https://{}/", listen(folder, capabilities, secure)));

@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 from datetime import datetime
 from typing import Literal
 
-from ._util import Json, parse_time
+from ._util import Json
 
 
 @dataclass(frozen=True)
@@ -138,7 +138,7 @@ class About:
             owner=answer.get("owner") or "",
             description=answer.get("description") or "",
             version=answer.get("version") or None,
-            changed=parse_time(answer["changedTime"]) if answer.get("changedTime") else None,
+            changed=datetime.fromisoformat(answer["changedTime"]) if answer.get("changedTime") else None,
             readers=None if readers is None else [Reader(one["kind"], one["name"]) for one in readers],
             python=answer.get("python") or "",
             contents_state=answer["contentsState"],

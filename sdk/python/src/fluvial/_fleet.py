@@ -23,7 +23,7 @@ from ._util import StrPath, as_list
 from .errors import FluvialError, FluvialWarning, NotReady
 
 if TYPE_CHECKING:
-    from typing_extensions import Self
+    from typing import Self
 
 # Stops the program when its standard input closes, which also happens if this process is killed. The program's PID
 # cannot be reused meanwhile, since it names the watcher's process group.

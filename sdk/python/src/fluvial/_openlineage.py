@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from datetime import datetime, timezone
-from typing import Literal, NamedTuple, TypeAlias
+from datetime import UTC, datetime
+from typing import Literal, NamedTuple
 from urllib.parse import urlsplit
 
 from ._specs import Named, dataset_reference, is_location, location_uri
@@ -19,7 +19,7 @@ VERSION_SCHEMA = (
     "https://openlineage.io/spec/facets/1-0-1/DatasetVersionDatasetFacet.json#/$defs/DatasetVersionDatasetFacet"
 )
 
-EventType: TypeAlias = Literal["START", "COMPLETE", "FAIL"]
+type EventType = Literal["START", "COMPLETE", "FAIL"]
 
 
 class DatasetName(NamedTuple):
@@ -78,7 +78,7 @@ def run_event(
 ) -> Json:
     return {
         "eventType": kind,
-        "eventTime": datetime.now(timezone.utc).isoformat(),
+        "eventTime": datetime.now(UTC).isoformat(),
         "run": {"runId": run_id},
         "job": job,
         "inputs": [one.as_json() for one in dict.fromkeys(inputs)],

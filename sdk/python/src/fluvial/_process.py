@@ -16,7 +16,7 @@ import zlib
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from types import ModuleType
-from typing import Any, TypeAlias
+from typing import Any
 
 import cloudpickle
 
@@ -25,7 +25,7 @@ from ._config import Options
 from ._util import Json, StrPath
 from .errors import FluvialError
 
-Work: TypeAlias = Callable[..., Any] | StrPath | Sequence[str]
+type Work = Callable[..., Any] | StrPath | Sequence[str]
 
 FUNCTION_HEADER = "# A Python function, packed by the Fluvial SDK.\n"
 # The size limit for a pickled call. The whole object on the hub may have at most 1.5 MiB.

@@ -8,18 +8,18 @@ import math
 import re
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
-from datetime import date, datetime, timedelta, timezone
-from typing import TYPE_CHECKING, Any, TypeAlias
+from datetime import UTC, date, datetime, timedelta
+from typing import TYPE_CHECKING, Any
 
-from ._util import Json, parse_time, require
+from ._util import Json, require
 
 if TYPE_CHECKING:
     import pandas
     import polars
     import pyarrow
 
-Value: TypeAlias = str | int | float | datetime | date | timedelta | None
-Parameter: TypeAlias = Value | Sequence[Value]
+type Value = str | int | float | datetime | date | timedelta | None
+type Parameter = Value | Sequence[Value]
 
 _PREVIEW_ROWS = 20
 _INTERVAL = re.compile(r"(?:(\S+) years? ?)?(?:(\S+) mons? ?)?(?:(\S+) days? ?)?(?:([+-]?)(\d+):(\d+):([\d.]+))?")
@@ -58,7 +58,7 @@ def _literal(value: object) -> str:
     if isinstance(value, str) and "\0" not in value:
         return "'" + value.replace("'", "''") + "'"
     if isinstance(value, datetime):
-        return f"timestamptz '{(value.astimezone(timezone.utc) if value.tzinfo else value).isoformat()}'"
+        return f"timestamptz '{(value.astimezone(UTC) if value.tzinfo else value).isoformat()}'"
     if isinstance(value, date):
         return f"date '{value}'"
     if isinstance(value, timedelta):
@@ -69,7 +69,7 @@ def _literal(value: object) -> str:
 
 
 def _time(value: Any) -> datetime:
-    return parse_time(value if ":" in str(value) else f"{value}T00:00:00")
+    return datetime.fromisoformat(value).replace(tzinfo=UTC)
 
 
 def _duration(text: Any) -> timedelta:

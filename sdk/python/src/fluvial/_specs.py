@@ -4,12 +4,12 @@ import math
 import os
 import re
 from collections.abc import Iterable, Mapping
-from typing import Any, Protocol, TypeAlias
+from typing import Any, Protocol
 
 from ._util import Json, StrPath, compact
 
-BackendOptions: TypeAlias = Mapping[str, str | int | bool]
-Selector: TypeAlias = str | Mapping[str, str]
+type BackendOptions = Mapping[str, str | int | bool]
+type Selector = str | Mapping[str, str]
 
 # The options that count as credentials. This is wider than the hub's list on purpose: any option may be kept in a
 # Secret.
@@ -29,11 +29,11 @@ class Named(Protocol):
 
 
 # Names, or objects from the client.
-Names: TypeAlias = str | Named | Iterable[str | Named]
+type Names = str | Named | Iterable[str | Named]
 # Names, objects from the client, directories or URIs.
-Places: TypeAlias = StrPath | Named | Iterable[StrPath | Named]
+type Places = StrPath | Named | Iterable[StrPath | Named]
 # Names or objects, or labels to match.
-Choice: TypeAlias = Names | Mapping[str, str]
+type Choice = Names | Mapping[str, str]
 
 
 def name_of(value: str | Named) -> str:

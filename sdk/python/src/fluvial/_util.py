@@ -7,13 +7,11 @@ import sys
 import time
 import traceback
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from datetime import datetime
 from types import ModuleType
-from typing import Any, TypeAlias, TypeVar
+from typing import Any
 
-Json: TypeAlias = dict[str, Any]
-StrPath: TypeAlias = str | os.PathLike[str]
-T = TypeVar("T")
+type Json = dict[str, Any]
+type StrPath = str | os.PathLike[str]
 
 sleep = time.sleep
 
@@ -26,11 +24,11 @@ async def async_sleep(seconds: float) -> None:
     await anyio.sleep(seconds)
 
 
-def call(function: Callable[..., T], *args: Any) -> T:
+def call[T](function: Callable[..., T], *args: Any) -> T:
     return function(*args)
 
 
-async def async_call(function: Callable[..., T], *args: Any) -> T:
+async def async_call[T](function: Callable[..., T], *args: Any) -> T:
     """Calls a blocking function without blocking the event loop."""
     import anyio.to_thread
 
@@ -52,12 +50,6 @@ def at_exit(function: Callable[[], None]) -> None:
 
         _exit_calls.add(key)
         Finalize(None, function, exitpriority=0)
-
-
-def parse_time(text: str) -> datetime:
-    """Parses a time from the hub. Python 3.10's `fromisoformat` accepts neither the `Z` nor nanoseconds."""
-    seconds, _, fraction = text.removesuffix("Z").partition(".")
-    return datetime.fromisoformat(f"{seconds}.{fraction[:6]:0<6}+00:00")
 
 
 def require(module: str, extra: str) -> ModuleType:

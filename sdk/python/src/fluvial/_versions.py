@@ -3,10 +3,9 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, field
-from datetime import date, datetime, timezone
-from typing import TypeAlias
+from datetime import UTC, date, datetime
 
-from ._util import Json, parse_time
+from ._util import Json
 
 
 @dataclass(frozen=True)
@@ -46,7 +45,7 @@ class Version:
     def _parse(cls, item: Json) -> Version:
         return cls(
             number=item["number"],
-            time=parse_time(item["time"]),
+            time=datetime.fromisoformat(item["time"]),
             files=item["files"],
             size=item["bytes"],
             cause=item["cause"],
@@ -56,7 +55,7 @@ class Version:
             kept_in=item.get("keptIn", []),
             root=item["root"],
             restore_point="restorePoint" in item,
-            kept_until=parse_time(item["keptUntil"]) if "keptUntil" in item else None,
+            kept_until=datetime.fromisoformat(item["keptUntil"]) if "keptUntil" in item else None,
         )
 
 
@@ -95,7 +94,7 @@ class Job:
         return cls(
             name=item["name"],
             creator=item.get("creator", ""),
-            time=parse_time(item["time"]),
+            time=datetime.fromisoformat(item["time"]),
             inputs=[_version_name(one) for one in inputs],
             outputs=[_version_name(one) for one in item.get("outputs", [])],
             failed=item.get("failed", False),
@@ -118,15 +117,15 @@ class Lineage:
     downstream: list[Job]
 
 
-Ref: TypeAlias = int | str | Version | datetime | date
+type Ref = int | str | Version | datetime | date
 
 
 def reference(ref: Ref) -> str:
     """The text that names a version after the `@` of `NAME@REF`. A time without a zone is in UTC, as in a query."""
-    if isinstance(ref, bool) or not isinstance(ref, Ref):
+    if isinstance(ref, bool) or not isinstance(ref, Ref.__value__):
         raise TypeError(f"a version is named by its number, a tag, its root hash or a time, not by {ref!r}")
     if isinstance(ref, datetime):
-        in_utc = ref if ref.utcoffset() is None else ref.astimezone(timezone.utc)
+        in_utc = ref if ref.utcoffset() is None else ref.astimezone(UTC)
         return f"{in_utc.replace(tzinfo=None).isoformat()}Z"
     if not (text := str(ref.number if isinstance(ref, Version) else ref)) or "/" in text or "@" in text:
         raise ValueError(f"{text!r} is not a version: give its number, a tag, its root hash or a time")

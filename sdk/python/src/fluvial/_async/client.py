@@ -7,7 +7,7 @@ import os
 import warnings
 from collections.abc import AsyncGenerator, Iterable, Mapping
 from contextlib import aclosing, suppress
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Literal, NamedTuple, overload
 
@@ -50,7 +50,7 @@ from .transport import AsyncTransport
 from .watch import EventType, changes
 
 if TYPE_CHECKING:
-    from typing_extensions import Self, Unpack
+    from typing import Self, Unpack
 
 _CLASSES: dict[kinds.Kind, type[AsyncResource]] = {
     kinds.CLUSTER: AsyncCluster,
@@ -291,7 +291,7 @@ class AsyncClient(AsyncAdministration, AsyncCatalog, AsyncStorages):
             pinned=pinned,
             failoverAfter=failover_after,
             onDemand=on_demand or None,
-            expiresAt=expires_at and f"{expires_at.astimezone(timezone.utc):%Y-%m-%dT%H:%M:%SZ}",
+            expiresAt=expires_at and f"{expires_at.astimezone(UTC):%Y-%m-%dT%H:%M:%SZ}",
             expireAfterIdle=expire_after_idle,
         )
         manifest = kinds.PLACEMENT.manifest(namespace or self.namespace, name, spec)

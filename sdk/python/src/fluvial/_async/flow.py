@@ -26,7 +26,7 @@ from .run import AsyncRun
 from .transport import AsyncTransport
 
 if TYPE_CHECKING:
-    from typing_extensions import Unpack
+    from typing import Unpack
 
 DRY_RUN_TTL_SECONDS = 600
 CHECKED_PATHS = 20

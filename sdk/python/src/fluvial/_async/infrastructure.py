@@ -22,11 +22,12 @@ from .objects import SOCKET_NAME
 from .resource import AsyncResource
 
 if TYPE_CHECKING:
-    from typing_extensions import Self
+    from typing import Self
 
 # The copies that are still in a storage. Those that are moving sort first, so if the first row is stalled, all are.
 _COPIES_LEFT = """select h.namespace || '/' || h.dataset, d.drain_problem, d.drain_stalled from homes h
-    join datasets d on d.namespace = h.namespace and d.name = h.dataset where h.storage = ? order by 3 nulls first, 1 limit 3"""
+    join datasets d on d.namespace = h.namespace and d.name = h.dataset
+    where h.storage = ? order by 3 nulls first, 1 limit 3"""
 
 
 class AsyncCluster(AsyncResource):

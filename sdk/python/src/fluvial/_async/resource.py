@@ -24,7 +24,7 @@ from ..errors import (
 from .transport import AsyncTransport
 
 if TYPE_CHECKING:
-    from typing_extensions import Self
+    from typing import Self
 
 # The label that names the owner of a Secret with credentials. The CLI uses the same label.
 OPTIONS_OF = "fluvial.io/options-of"

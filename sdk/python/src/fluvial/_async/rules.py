@@ -15,7 +15,7 @@ from .resource import AsyncResource
 from .transport import AsyncTransport
 
 if TYPE_CHECKING:
-    from typing_extensions import Self
+    from typing import Self
 
 
 class AsyncCopyRule(AsyncResource):

@@ -6,13 +6,13 @@ import math
 import time
 from collections.abc import AsyncGenerator, Iterator
 from contextlib import aclosing
-from typing import Literal, TypeAlias
+from typing import Literal
 
 from .._util import Json, async_sleep, backoff
 from ..errors import ApiError, Timeout, Unavailable, from_response
 from .transport import AsyncTransport
 
-EventType: TypeAlias = Literal["ADDED", "MODIFIED", "DELETED"]
+type EventType = Literal["ADDED", "MODIFIED", "DELETED"]
 
 # The hub ends each request after this time, so a longer silence means a dead connection.
 REQUEST_SECONDS = 60

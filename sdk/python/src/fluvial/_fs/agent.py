@@ -19,10 +19,10 @@ from collections.abc import Callable
 from contextlib import closing, suppress
 from dataclasses import dataclass, field
 from functools import partial
-from typing import Any, Generic, TypeVar
+from typing import Any
 from urllib.parse import quote, urlsplit
 
-from .._util import Json, T
+from .._util import Json
 
 CONNECT_SECONDS = 2
 # After this long without a byte, a second connection checks whether the agent is only slow.
@@ -35,7 +35,6 @@ AVOID_SECONDS = 300
 AVOID_SILENT_SECONDS = 8
 MAX_IDLE = 32
 
-Connection = TypeVar("Connection", socket.socket, http.client.HTTPConnection)
 
 log = logging.getLogger("fluvial")
 
@@ -70,7 +69,7 @@ class S3Access:
         }
 
 
-class Pool(Generic[Connection]):
+class Pool[Connection: (socket.socket, http.client.HTTPConnection)]:
     """Connections to one address, each used by one thread at a time."""
 
     def __init__(self, address: str, connect: Callable[[str], Connection]) -> None:
@@ -92,7 +91,7 @@ class Pool(Generic[Connection]):
         self._avoid_until = time.monotonic() + self._avoid_for
         self._avoid_for = min(self._avoid_for * 8, AVOID_SECONDS)
 
-    def use(self, exchange: Callable[[Connection], T]) -> T | None:
+    def use[T](self, exchange: Callable[[Connection], T]) -> T | None:
         while time.monotonic() >= self._avoid_until:
             connection = None
             with suppress(IndexError):
@@ -117,13 +116,13 @@ class Pool(Generic[Connection]):
         return None
 
 
-def _close_all(connections: list[Connection]) -> None:
+def _close_all[Connection: (socket.socket, http.client.HTTPConnection)](connections: list[Connection]) -> None:
     with suppress(IndexError):
         while True:
             connections.pop().close()
 
 
-def _wait(receive: Callable[[], T], seconds: float, ping: Callable[[], None]) -> T:
+def _wait[T](receive: Callable[[], T], seconds: float, ping: Callable[[], None]) -> T:
     """Retries `receive` after each timeout, for up to `seconds`. In between, `ping` raises if the agent is dead."""
     deadline = time.monotonic() + seconds
     while True:
@@ -275,7 +274,7 @@ class Agent:
 
         return bool(self._get(root, path, {"Range": f"bytes={start}-{start + len(buffer) - 1}"}, receive))
 
-    def _get(
+    def _get[T](
         self, root: str, path: str, headers: dict[str, str], receive: Callable[[http.client.HTTPResponse], T]
     ) -> T | None:
         target, query = quote(f"{self._access.url.removeprefix('s3:/')}/{path}"), f"versionId={quote(root, safe='')}"

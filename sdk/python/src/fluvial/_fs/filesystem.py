@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import asdict
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 from functools import partial
 from glob import has_magic
 from pathlib import Path
@@ -22,7 +22,7 @@ from fsspec.callbacks import DEFAULT_CALLBACK
 
 from .._config import Config, Options
 from .._kinds import DATASET
-from .._util import Json, StrPath, T, compact
+from .._util import Json, StrPath, compact
 from .._versions import split_reference
 from . import accesses, real_files, transactions
 from .file import MAX_READAHEAD, BlockFile
@@ -117,7 +117,7 @@ class FluvialFileSystem(fsspec.AbstractFileSystem):  # type: ignore[misc]
             parts[1] = f"{name}@{version}"
         return parts[0], parts[1], "/".join(parts[2:])
 
-    def _read(self, path: str, options: Json | None, call: Callable[[Readable, str], T]) -> T:
+    def _read[T](self, path: str, options: Json | None, call: Callable[[Readable, str], T]) -> T:
         """Reads from the view that has the newest state of a path, and tells the runs that are being recorded."""
         namespace, named, inner = self._parse(path, options)
         view = self._session.view(namespace, named)
@@ -209,7 +209,7 @@ class FluvialFileSystem(fsspec.AbstractFileSystem):  # type: ignore[misc]
 
     def modified(self, path: str) -> datetime:
         """When a file was last changed at its source."""
-        return datetime.fromtimestamp(self.info(path).get("mtime", 0), timezone.utc)
+        return datetime.fromtimestamp(self.info(path).get("mtime", 0), UTC)
 
     def cat_file(self, path: str, start: int | None = None, end: int | None = None, **kwargs: Any) -> bytes:
         """A file's contents, or the slice `[start:end]` of them."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from contextlib import suppress
 
-from .._util import Json, T
+from .._util import Json
 from ..errors import NoSuchVersion, SourceChanged, VersionGone
 from . import changes
 from .source import Source
@@ -30,7 +30,7 @@ class Latest:
         in_buckets = all(mount["mountPoint"].startswith("s3:") for mount in spec.get("mounts", []))
         self._lists_source = is_writable and is_live and in_buckets and not status.get("engines")
 
-    def apply(self, path: str, call: Callable[[HostMount | Version | Source], T]) -> T:
+    def apply[T](self, path: str, call: Callable[[HostMount | Version | Source], T]) -> T:
         """Makes a call on the view that has the newest state of a path."""
         if self._overlays and changes.affect(self.source.uid, path, self.scanned):
             return call(self.source)

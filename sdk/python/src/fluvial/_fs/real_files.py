@@ -16,7 +16,7 @@ import warnings
 from collections.abc import Iterator
 from contextlib import ExitStack, suppress
 from pathlib import Path
-from typing import IO, TypeAlias
+from typing import IO
 
 from .._util import Json, callers_level
 from ..errors import FluvialWarning, SourceChanged
@@ -31,7 +31,7 @@ FICLONE = 0x40049409
 # How often the files that have changed during a copy are copied again.
 MAX_ROUNDS = 8
 
-Files: TypeAlias = Mounted | Source | Version
+type Files = Mounted | Source | Version
 
 
 def provide(view: Files, path: str, local: Path, held: ExitStack) -> None:

@@ -13,13 +13,12 @@ import time
 from collections.abc import Callable
 from contextlib import suppress
 from functools import cached_property, partial
-from typing import Generic
 
 from .. import _host
 from .._config import Options
 from .._kinds import DATASET, MOUNT
 from .._sync.transport import Transport
-from .._util import Json, T
+from .._util import Json
 from .._versions import split_reference
 from ..errors import Forbidden, Invalid, NotFound, Unavailable
 from . import changes
@@ -65,7 +64,7 @@ def _version_of(view: View | None) -> Version | None:
     return view if isinstance(view, Version) else None
 
 
-class _Renewed(Generic[T]):
+class _Renewed[T]:
     """Caches a value for each dataset. An expired value is loaded again, but kept while the hub is unavailable."""
 
     def __init__(self, seconds: float, load: Callable[[str, str, T | None], T]) -> None:

@@ -16,7 +16,7 @@ import fsspec.transaction
 from .writing import StagedFile
 
 if TYPE_CHECKING:
-    from typing_extensions import Self
+    from typing import Self
 
 
 class Batch:

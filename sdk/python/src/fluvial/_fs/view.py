@@ -17,7 +17,7 @@ from pathlib import Path
 from .. import _host
 from .._kinds import DATASET
 from .._sync.transport import Transport
-from .._util import Json, T
+from .._util import Json
 from ..errors import ApiError, VersionGone
 from .agent import Agent
 from .file import LocalFile, RemoteFile, Unchanged
@@ -312,7 +312,7 @@ class HostMount:
         """Like `current`, but the version in place of a mount that may switch to the next one."""
         return self.current() if self.is_live or self._mount.is_pinned else self.version
 
-    def _either(self, call: Callable[[Mounted | Version], T], confirm: bool = False) -> T:
+    def _either[T](self, call: Callable[[Mounted | Version], T], confirm: bool = False) -> T:
         try:
             result = call(self._mount)
             if not confirm or _host.is_mounted(self._uid):

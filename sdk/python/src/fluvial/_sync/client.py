@@ -8,7 +8,7 @@ import os
 import warnings
 from collections.abc import Generator, Iterable, Mapping
 from contextlib import closing, suppress
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Literal, NamedTuple, overload
 
@@ -51,7 +51,7 @@ from .transport import Transport
 from .watch import EventType, changes
 
 if TYPE_CHECKING:
-    from typing_extensions import Self, Unpack
+    from typing import Self, Unpack
 
 _CLASSES: dict[kinds.Kind, type[Resource]] = {
     kinds.CLUSTER: Cluster,
@@ -286,7 +286,7 @@ class Client(Administration, Catalog, Storages):
             pinned=pinned,
             failoverAfter=failover_after,
             onDemand=on_demand or None,
-            expiresAt=expires_at and f"{expires_at.astimezone(timezone.utc):%Y-%m-%dT%H:%M:%SZ}",
+            expiresAt=expires_at and f"{expires_at.astimezone(UTC):%Y-%m-%dT%H:%M:%SZ}",
             expireAfterIdle=expire_after_idle,
         )
         manifest = kinds.PLACEMENT.manifest(namespace or self.namespace, name, spec)

@@ -46,7 +46,7 @@ from .rules import CopyRule, apply_rule, protect_locations
 from .shares import change_shares, subjects
 
 if TYPE_CHECKING:
-    from typing_extensions import Self, Unpack
+    from typing import Self, Unpack
 
 # How long a source may stay unreadable before a wait fails. Other clusters may still read it meanwhile.
 UNREADABLE_SECONDS = 5.0

@@ -27,7 +27,7 @@ from .run import Run
 from .transport import Transport
 
 if TYPE_CHECKING:
-    from typing_extensions import Unpack
+    from typing import Unpack
 
 DRY_RUN_TTL_SECONDS = 600
 CHECKED_PATHS = 20

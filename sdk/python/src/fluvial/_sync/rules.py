@@ -16,7 +16,7 @@ from .resource import Resource
 from .transport import Transport
 
 if TYPE_CHECKING:
-    from typing_extensions import Self
+    from typing import Self
 
 
 class CopyRule(Resource):

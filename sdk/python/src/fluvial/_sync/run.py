@@ -21,7 +21,7 @@ from ..errors import ApiError, FluvialError, NotFound, OperationCancelled, Opera
 from .resource import Resource
 
 if TYPE_CHECKING:
-    from typing_extensions import Self
+    from typing import Self
 
 DAY = 86400
 ERROR_LOG_LINES = 30

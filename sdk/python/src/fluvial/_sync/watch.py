@@ -7,13 +7,13 @@ import math
 import time
 from collections.abc import Generator, Iterator
 from contextlib import closing
-from typing import Literal, TypeAlias
+from typing import Literal
 
 from .._util import Json, backoff, sleep
 from ..errors import ApiError, Timeout, Unavailable, from_response
 from .transport import Transport
 
-EventType: TypeAlias = Literal["ADDED", "MODIFIED", "DELETED"]
+type EventType = Literal["ADDED", "MODIFIED", "DELETED"]
 
 # The hub ends each request after this time, so a longer silence means a dead connection.
 REQUEST_SECONDS = 60

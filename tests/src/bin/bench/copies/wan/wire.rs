@@ -18,7 +18,7 @@ const IN_THE_CLOUD: Shape = Shape::new(1, 10_000);
 /// Generates about `size` bytes of CSV: a table of trips with random times, places and fares.
 fn csv(size: usize) -> Vec<u8> {
     let random = tree::bytes(1, size / 8);
-    let row = |(number, random): (usize, &[u8])| {
+    let row = |(number, random): (usize, &[u8; 7])| {
         let time = format!(
             "2026-03-{:02} {:02}:{:02}:{:02}",
             1 + number / 50_000 % 28,
@@ -36,7 +36,7 @@ fn csv(size: usize) -> Vec<u8> {
             3 + random[5] % 16 * 2
         )
     };
-    random.chunks_exact(7).enumerate().flat_map(|numbered| row(numbered).into_bytes()).collect()
+    random.as_chunks::<7>().0.iter().enumerate().flat_map(|numbered| row(numbered).into_bytes()).collect()
 }
 
 /// Generates `size` bytes like model weights: BF16 numbers, roughly normally distributed with a standard deviation of
@@ -44,7 +44,7 @@ fn csv(size: usize) -> Vec<u8> {
 fn weights(size: usize) -> Vec<u8> {
     let random = tree::bytes(2, 4 * size);
     let sum = |bytes: &[u8]| bytes.chunks(2).map(|pair| f32::from(i16::from_le_bytes([pair[0], pair[1]]))).sum::<f32>();
-    random.chunks_exact(8).flat_map(|bytes| (sum(bytes) / 1.9e6).to_le_bytes().into_iter().skip(2)).collect()
+    random.as_chunks::<8>().0.iter().flat_map(|bytes| (sum(bytes) / 1.9e6).to_le_bytes().into_iter().skip(2)).collect()
 }
 
 /// Returns the benchmark's file of random bytes, with one per cent of them changed in four places.
