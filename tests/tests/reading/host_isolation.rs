@@ -142,7 +142,7 @@ fn users_keep_out_of_closed_paths_and_inside_granted_folders() {
 // Promise: processes/own-processes
 #[test]
 fn a_users_job_sees_no_other_job_and_no_mount_or_folder_of_another_team() {
-    let up = Up::start(1, &["a"]);
+    let up = Up::start_open(1, &["a"]);
     let top = up.folder();
     let admin = &up.api;
     let at = top.display();
