@@ -98,12 +98,13 @@ pub fn closed_address() -> (String, tokio::net::TcpSocket) {
     (socket.local_addr().expect("the socket is bound").to_string(), socket)
 }
 
-/// The path of `fluvial` relative to this executable. Test executables are `target/PROFILE/deps/NAME-HASH`, and
-/// binaries are `target/PROFILE/NAME`.
+/// The path of `fluvial` relative to this executable. Test executables are in `target/PROFILE/build/PACKAGE/HASH/out`,
+/// and binaries in `target/PROFILE`.
 fn beside_this_test() -> PathBuf {
     let this = std::env::current_exe().expect("failed to get the test executable's path");
     let folder = this.parent().expect("the test executable is under target/PROFILE");
-    if folder.ends_with("deps") { folder.with_file_name("fluvial") } else { folder.join("fluvial") }
+    let profile = if folder.ends_with("out") { folder.ancestors().nth(4) } else { None };
+    profile.unwrap_or(folder).join("fluvial")
 }
 
 fn installer() -> PathBuf {

@@ -6,6 +6,8 @@
 #![allow(clippy::panic, reason = "test helpers fail by panicking")]
 
 pub use fluvial_simulation::{history, random};
+// This enables the same features of its dependencies as in the program, so benchmarks reuse the release build.
+use tracing_subscriber as _;
 
 pub mod bed;
 pub mod clients;

@@ -47,7 +47,8 @@ pub struct Minio {
 
 /// Returns the path of the Cargo example `name`, and builds it unless a full test run already has.
 pub fn example(name: &str) -> PathBuf {
-    let target = std::env::current_exe().unwrap().ancestors().nth(2).unwrap().to_owned();
+    // This test is `target/PROFILE/build/PACKAGE/HASH/out/NAME`.
+    let target = std::env::current_exe().unwrap().ancestors().nth(5).unwrap().to_owned();
     let example = target.join("examples").join(name);
     if !example.exists() {
         let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));

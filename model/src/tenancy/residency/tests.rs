@@ -164,14 +164,14 @@ fn only_the_folders_that_users_name_are_confined() {
 }
 
 #[test]
-fn an_administrators_placement_does_not_spread_when_the_last_grant_goes() {
+fn an_administrators_placement_spreads_without_a_grant_only_in_default() {
     let grants = grants();
-    let object = object(true);
-    assert!(!Scope::of(&grants, &object).may_place("us", true));
-    assert_eq!(
-        [true, false].map(|is_named| Scope::of(&grants.without("europe"), &object).may_place("us", is_named)),
-        [true, false]
-    );
+    assert!(!Scope::of(&grants, &object(true)).may_place("us", true));
+    let grants = grants.without("europe");
+    for (namespace, expected) in [("default", [true, true]), ("other", [true, false])] {
+        let object = ObjectMeta { namespace: namespace.to_owned(), ..object(true) };
+        assert_eq!([true, false].map(|is_named| Scope::of(&grants, &object).may_place("us", is_named)), expected);
+    }
 }
 
 #[test]

@@ -191,7 +191,7 @@ async fn reply_to_another_agents_request_is_ignored() {
 async fn renewal_uses_the_callers_identity_not_the_csr_subject() {
     let hub = TestHub::start().await;
     alpha(&hub).await;
-    let key = rcgen::KeyPair::generate().unwrap();
+    let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
     let mut named = rcgen::CertificateParams::new(vec!["alpha".to_owned()]).unwrap();
     named.distinguished_name.push(rcgen::DnType::CommonName, "cluster-alpha");
     let uri = "spiffe://fluvial.test/cluster/alpha".try_into().unwrap();

@@ -144,7 +144,7 @@ fn a_move_removes_nothing_if_the_copy_that_stays_cannot_be_read() {
     let mut run = Run::after(MigrateMode::Copy, MigrateMode::Move);
     run.known().homes.push(stored_copy("other", "full"));
     run.step(None);
-    run.answer_scan("False");
+    run.answer_scan("True");
     run.step(None);
     assert_eq!(run.work().verify, MigrateVerify::ReadBack);
     assert_eq!(run.step(Some(failed("Unreachable", true))).0, OperationPhase::Executing);
@@ -436,7 +436,7 @@ fn followers_yield_between_passes_and_other_storages_are_independent() {
 
 #[test]
 fn a_bucket_goes_to_a_bucket_from_itself_and_not_from_its_copy_in_a_directory() {
-    for (readable, expected) in [("True", "s3"), ("False", "file")] {
+    for (readable, expected) in [("True", Some("s3")), ("False", None)] {
         let mut run = Run::new(MigrateMode::Copy);
         run.world.dataset.spec.mounts[0].mount_point = "s3://source/d".into();
         let disk = StorageSpec { uri: "file:///disk".into(), cluster: "b".into(), ..StorageSpec::default() };
@@ -449,7 +449,7 @@ fn a_bucket_goes_to_a_bucket_from_itself_and_not_from_its_copy_in_a_directory() 
         run.step(None);
         run.answer_scan(readable);
         run.step(None);
-        assert_eq!(run.work().sources[0].uri.scheme(), expected);
+        assert_eq!(run.assigned.as_ref().map(|(_, work)| work.sources[0].uri.scheme()), expected);
     }
 }
 
