@@ -10,6 +10,7 @@ mod need;
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::LazyLock;
 
 use serde::Deserialize;
 use serde_json::Value;
@@ -21,7 +22,7 @@ pub use crate::kinds::accessgrant::OPEN;
 use crate::kinds::cluster::{CLOUD_LABEL, REGION_LABEL};
 use crate::kinds::{AccessGrant, AccessGrantSpec, BackupRepository, Cluster, Namespace, Storage, kind_of_key};
 use crate::lending::ALL;
-use crate::meta::{ObjectMeta, TRUSTED};
+use crate::meta::{ADOPTED, ObjectMeta, TRUSTED};
 use crate::resource::Resource as _;
 use crate::selector::{LabelSelector, Labels, Operator};
 
@@ -88,6 +89,12 @@ impl Grants {
     /// it.
     pub fn is_open(&self) -> bool {
         !self.is_seeded || self.specs.get(OPEN).is_some_and(AccessGrantSpec::is_open)
+    }
+
+    /// The grants that bind an object of `namespace` whose annotation [`TRUSTED`] has the value `trust`.
+    pub fn binding(&self, namespace: &str, trust: Option<&str>) -> &Self {
+        static EVERYTHING: LazyLock<Grants> = LazyLock::new(Grants::default);
+        if trust == Some(ADOPTED) && self.of(namespace).next().is_none() { &EVERYTHING } else { self }
     }
 
     /// Whether this namespace may use everything.

@@ -18,6 +18,9 @@ pub const RESTORE_SCOPE: &str = "fluvial.io/restore-scope";
 /// The annotation, `true` or `false`, in which the hub records whether an administrator created an object. It is set on
 /// objects that run programs or name clusters, Storages or folders.
 pub const TRUSTED: &str = "fluvial.io/trusted";
+/// The value of [`TRUSTED`] on a dataset that an administrator has adopted into `default`. It is not trusted, because a
+/// user may have chosen its sources, but it needs no grant as long as `default` has none.
+pub const ADOPTED: &str = "adopted";
 /// The annotation in which the hub records the datasets of other namespaces that a job or a flow was admitted to read.
 pub const SHARED_INPUTS: &str = "fluvial.io/shared-inputs";
 /// What the hub records of an object's creator. Clients cannot set, change or remove these annotations.

@@ -52,7 +52,7 @@ fn migrations_in_both_directions_survive_agent_kills() {
 
     // Move the source folder away, so that the migration can only read the copy in the bucket.
     fs::rename(&source, source.with_extension("away")).unwrap();
-    api.begin_migration("back", "tree", "disk");
+    api.begin_migration("back", "tree@1", "disk");
     let copying = api.in_mid_copy("back");
     federation.kill_member(&copying);
     federation.run_member(&copying);

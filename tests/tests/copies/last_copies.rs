@@ -36,7 +36,7 @@ fn the_only_copy_of_a_source_that_has_just_vanished_needs_consent() {
     api.kubectl(&["delete", "storage", "disk", "--dry-run=server"]).unwrap();
     fs::remove_dir_all(source).unwrap();
     let loss = "d@1 (2 files, 10 B, in disk)";
-    assert_kubectl_refuses(api, "storage", "disk", loss);
+    assert_kubectl_refuses(api, "storage", "disk", &format!("default/{loss}"));
     run(api, "delete dataset d --remove-copies", 1, loss);
     assert!(up.folder().join("disk/d/one").exists());
     run(api, "delete dataset d --remove-copies --allow-loss", 0, "deleted");

@@ -9,6 +9,7 @@
 
 use fluvial_kinds::grants::{self, declared_sites, is_exempt_value, labels_of};
 use fluvial_kinds::kinds::{BackupRepository, Cluster, Namespace, Storage};
+use fluvial_kinds::meta::TRUSTED;
 use fluvial_kinds::resource::KindInfo;
 use fluvial_raft::Consistency;
 use serde_json::Value;
@@ -76,6 +77,7 @@ pub(crate) async fn check(
     }
     let grants = load(objects).await?;
     let namespace = stored::meta(object, "namespace");
+    let grants = grants.binding(namespace, object["metadata"]["annotations"][TRUSTED].as_str());
     let grant_check = match origin {
         // A member cluster can register objects in any namespace, so its error must not reveal what the namespace may
         // use instead. Only `admit` adds that hint.

@@ -15,7 +15,7 @@ use fluvial_model::copies::description::{FoundCopy, InventoryPage};
 use fluvial_model::copies::overlaps::{self, Occupant};
 use fluvial_model::datasets::adoption::{self, Adoption, Inputs};
 use fluvial_model::kinds::{self, BackupRepository, Cluster, Dataset, Namespace, Storage};
-use fluvial_model::meta::CREATOR;
+use fluvial_model::meta::{ADOPTED, CREATOR, TRUSTED};
 use fluvial_model::operations::backup;
 use fluvial_model::protocol::features;
 use fluvial_model::resource::{KindInfo, Resource as _};
@@ -229,6 +229,9 @@ impl Adopter<'_> {
         let creator =
             self.extensions.get::<Caller>().and_then(Caller::user_info).map(|user_info| user_info.user.to_owned());
         dataset.metadata.annotations.extend(creator.map(|user| (CREATOR.to_owned(), user)));
+        let is_administrator = crate::api::is_administrator(self.extensions);
+        let trust = if is_administrator && dataset.metadata.namespace == "default" { ADOPTED } else { "false" };
+        dataset.metadata.annotations.insert(TRUSTED.to_owned(), trust.to_owned());
         let refused = |error| admission::refused(Subject::new(info, &dataset.metadata.name), error);
         let kind = kinds::find(info.group, info.plural);
         let kind = kind.ok_or_else(|| ApiError::Internal { message: "datasets are not a known kind".to_owned() })?;
@@ -245,9 +248,6 @@ impl Adopter<'_> {
             let namespace = defaults::namespace(namespace_name, clock.as_ref());
             self.objects.txn(Txn::create(namespace.key(), self.objects.encode(&namespace)?)).await?;
         }
-        // Even if the caller is an administrator, the dataset is not marked as trusted: a user may have chosen its
-        // sources.
-        let is_administrator = crate::api::is_administrator(self.extensions);
         let origin = Origin::Request {
             references: References::Awaited,
             namespace: CachedNamespace::default(),

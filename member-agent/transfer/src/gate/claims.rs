@@ -263,8 +263,11 @@ impl Records {
             if let Some((conflict, conflicting_claim)) = self.first_conflict(&seen_claims.claims) {
                 return Err(self.refusal(target, conflict, conflicting_claim));
             }
-            if intent != Intent::Remove && matches!(seen_claims.stored, Stored::Absent) {
-                self.check_mounted().await?;
+            if matches!(seen_claims.stored, Stored::Absent)
+                && let Err(error) = self.check_mounted().await
+            {
+                // A removal goes on, but writes no claim below the mount point.
+                return if intent == Intent::Remove { Ok(()) } else { Err(error) };
             }
             if intent == Intent::Plan || !self.token.writes() {
                 return Ok(());

@@ -106,7 +106,7 @@ pub(super) struct Request {
     pub(super) name: String,
     pub(super) observed: String,
     pub(super) spec: CopyRuleSpec,
-    /// Whether an administrator wrote the rule.
+    /// Whether an administrator wrote the rule or, for a drain, the dataset.
     trusted: Option<bool>,
     pub(super) created: Option<Timestamp>,
 }
@@ -136,7 +136,8 @@ impl Request {
             return Vec::new();
         }
         let spec = CopyRuleSpec { copies: u32::try_from(drained.len()).unwrap_or(u32::MAX), ..CopyRuleSpec::default() };
-        vec![Self { name: String::new(), observed: String::new(), spec, trusted: None, created: None }]
+        let trusted = state.dataset.metadata.trusted();
+        vec![Self { name: String::new(), observed: String::new(), spec, trusted, created: None }]
     }
 
     /// The grants that apply to the request: those of the dataset's namespace, with the trust of the rule's author.

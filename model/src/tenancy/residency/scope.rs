@@ -6,7 +6,7 @@ use jiff::Timestamp;
 
 use crate::grants::{Grants, Need};
 use crate::kinds::{Dataset, OperationStatus, Storage};
-use crate::meta::ObjectMeta;
+use crate::meta::{ObjectMeta, TRUSTED};
 use crate::reason::Reason;
 
 /// The grants as they apply to an object.
@@ -21,6 +21,7 @@ pub struct Scope<'a> {
 impl<'a> Scope<'a> {
     /// The grants as they apply to `object`, according to its namespace and its author.
     pub fn of(grants: &'a Grants, object: &'a ObjectMeta) -> Self {
+        let grants = grants.binding(&object.namespace, object.annotations.get(TRUSTED).map(String::as_str));
         Self { grants, namespace: &object.namespace, trusted: object.trusted() }
     }
 

@@ -2,22 +2,22 @@
   <modelVersion>4.0.0</modelVersion>
   <groupId>io.fluvial.bed</groupId>
   <artifactId>hdfs</artifactId>
-  <version>3.4.2</version>
+  <version>3.5.0</version>
   <dependencies>
     <dependency>
       <groupId>org.apache.hadoop</groupId>
       <artifactId>hadoop-client-api</artifactId>
-      <version>3.4.2</version>
+      <version>3.5.0</version>
     </dependency>
     <dependency>
       <groupId>org.apache.hadoop</groupId>
       <artifactId>hadoop-client-runtime</artifactId>
-      <version>3.4.2</version>
+      <version>3.5.0</version>
     </dependency>
     <dependency>
       <groupId>org.apache.hadoop</groupId>
       <artifactId>hadoop-client-minicluster</artifactId>
-      <version>3.4.2</version>
+      <version>3.5.0</version>
     </dependency>
     <!-- Left out of newer Java: without it WebHDFS answers 404 to everything. -->
     <dependency>

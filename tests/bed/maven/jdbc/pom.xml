@@ -2,12 +2,12 @@
   <modelVersion>4.0.0</modelVersion>
   <groupId>io.fluvial.bed</groupId>
   <artifactId>jdbc</artifactId>
-  <version>42.7.8</version>
+  <version>42.7.15</version>
   <dependencies>
     <dependency>
       <groupId>org.postgresql</groupId>
       <artifactId>postgresql</artifactId>
-      <version>42.7.8</version>
+      <version>42.7.15</version>
     </dependency>
   </dependencies>
 </project>

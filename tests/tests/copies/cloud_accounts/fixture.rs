@@ -56,7 +56,7 @@ pub fn environment(home: &Path, endpoint: &str) -> Vec<(String, String)> {
 }
 
 pub fn up_with(environment: Vec<(String, String)>, members: &[&str]) -> Up {
-    let mut up = Up::start(1, members);
+    let mut up = Up::start_open(1, members);
     up.stop();
     up.environment = environment;
     up.run();

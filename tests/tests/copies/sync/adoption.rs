@@ -93,6 +93,7 @@ fn new_fleet_adopts_datasets_with_their_versions_tags_and_cutovers() {
     }
     let api = &new.api;
     api.path_storage("disk", "a", &one);
+    run(api, &format!("namespace allow team --storage disk --folder a:{}/theirs", folder.display()), 0, "");
     run(api, "storage adopt disk --dry-run", 1, "5 copies would be adopted");
     assert_eq!(api.get("dataset", "d"), None);
 

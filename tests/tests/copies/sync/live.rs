@@ -129,5 +129,5 @@ fn objects_of_another_tool_are_taken_over_and_served() {
         assert_eq!(tree::difference(&retired, &up.folder().join(read)), "");
     }
     mounted.end(api);
-    run(api, "migrate d@1 --to one --wait", 0, "");
+    run(api, "migrate d@2 --to one --wait", 0, "");
 }

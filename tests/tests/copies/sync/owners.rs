@@ -23,7 +23,7 @@ fn volume(up: &Up) -> PathBuf {
 // Promise: sync/owners-allowed
 #[test]
 fn an_administrators_sync_keeps_owners_and_the_version_keeps_its_root() {
-    let up = Up::start(1, &["a"]);
+    let up = Up::start_open(1, &["a"]);
     let api = &up.api;
     let source = volume(&up);
     let copy = up.folder().join("disk/d");
