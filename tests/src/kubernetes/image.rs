@@ -142,6 +142,8 @@ impl Image {
         for library in libraries.split_whitespace().filter(|word| needed.iter().any(|name| word.contains(name))) {
             self.add(Path::new(library), library.trim_start_matches('/'));
         }
+        // It leads to libraries outside the standard directories.
+        self.add(Path::new("/etc/ld.so.cache"), "etc/ld.so.cache");
         let java = installed("java");
         let home = java.ancestors().nth(2).expect("java is in bin");
         self.add(&java, "opt/java/bin/java");

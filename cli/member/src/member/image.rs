@@ -67,8 +67,8 @@ fn full_name(name: &str) -> Result<String> {
 /// and the SBOM.
 fn layer(program: &Path, build_sbom: BuildSbom) -> Result<Vec<u8>> {
     let read = |file: &Path| std::fs::read(file).with_context(|| format!("reading {}", file.display()));
-    let library_paths = libraries(program)?.into_iter();
-    let libraries = library_paths.map(|file| Ok((file.trim_start_matches('/').to_owned(), read(Path::new(&file))?)));
+    let library_paths = libraries(program)?;
+    let libraries = library_paths.iter().map(|file| Ok((path_in_image(file, &library_paths), read(Path::new(file))?)));
     let libraries: Vec<(String, Vec<u8>)> = libraries.collect::<Result<_>>()?;
     let native_certificates = rustls_native_certs::load_native_certs();
     if native_certificates.certs.is_empty() {
@@ -112,6 +112,18 @@ fn libraries(program: &Path) -> Result<Vec<String>> {
     }
     ensure!(output.status.success() && !text.contains("not found"), "finding the program's libraries: {text}{failed}");
     Ok(text.split_whitespace().filter(|word| word.starts_with('/')).map(str::to_owned).collect())
+}
+
+/// Where one of `libraries` lies in the image. The loader keeps its path. The others go beside the C library, because
+/// the image has no `ld.so.cache` that leads to other directories.
+fn path_in_image(library: &str, libraries: &[String]) -> String {
+    let name = library.rsplit('/').next().unwrap_or(library);
+    let directory =
+        libraries.iter().find_map(|file| file.strip_suffix("libc.so.6")).filter(|_| !name.starts_with("ld-"));
+    directory
+        .map_or_else(|| library.to_owned(), |directory| format!("{directory}{name}"))
+        .trim_start_matches('/')
+        .to_owned()
 }
 
 /// A reproducible tar header, without owner or timestamp.
