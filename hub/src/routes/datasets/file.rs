@@ -293,7 +293,16 @@ impl Reading {
     async fn chunk(&mut self) -> Result<Bytes, ApiError> {
         let this = &*self;
         let supplier_healths: Vec<&Health> = this.suppliers.iter().map(|supplier| &supplier.health).collect();
-        let try_supplier = |index: usize| this.chunk_from(&this.suppliers[index]).map_ok(move |data| (index, data));
+        let try_supplier = |index: usize| {
+            let supplier = &this.suppliers[index];
+            // A response that has begun can only be aborted, so the next download must name the damage.
+            let remember_damage = move |error: &FileError| {
+                if let Some(digest) = this.digest.filter(|_| this.continued && error.is_damage()) {
+                    this.state.wrong_files.add(digest, &supplier.source);
+                }
+            };
+            this.chunk_from(supplier).inspect_err(remember_damage).map_ok(move |data| (index, data))
+        };
         let (index, data) =
             first_success(&supplier_healths, try_supplier, |_, _| {}).await.map_err(|errors| this.failure(errors))?;
         self.used.insert(index);
