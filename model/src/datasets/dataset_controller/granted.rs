@@ -90,7 +90,7 @@ pub(super) fn enforce(inputs: &Inputs<'_>, next: &mut Plan) {
     next.assignments
         .retain(|(_, work)| !matches!(&work.0, Work::Serve(serve) if cache_refusals.contains_key(&serve.peer)));
     show_refusals(inputs, next, cache_refusals);
-    if !grants.is_open() {
+    if !grants.is_open() && !inputs.scope().is_unbound() {
         next.status.outside = outside(inputs, next);
     }
 }

@@ -125,7 +125,9 @@ fn ungranted_namespaces(inputs: &Inputs<'_>, status: &BackupRepositoryStatus) ->
     }
     let refused = status.snapshots.iter().filter_map(|snapshot| {
         let (namespace, _) = snapshot.dataset.split_once('/')?;
-        Scope { grants, namespace, trusted: None }.lacks(&needs).map(|why| (namespace.to_owned(), why))
+        // One person's backups in `default` need no grant.
+        let scope = Scope { grants, namespace, trusted: Some(namespace == "default") };
+        scope.lacks(&needs).filter(|_| !scope.is_unbound()).map(|why| (namespace.to_owned(), why))
     });
     refused.collect()
 }

@@ -33,7 +33,7 @@ impl<'a> Scope<'a> {
 
     /// Whether nothing limits the choice of clusters and Storages: the object is exempt from grants, and its namespace
     /// has none.
-    fn is_unbound(&self) -> bool {
+    pub(crate) fn is_unbound(&self) -> bool {
         self.is_exempt() && self.grants.of(self.namespace).next().is_none()
     }
 
