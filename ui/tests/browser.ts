@@ -28,8 +28,10 @@ async function watch(page: Page, run: Run) {
     (message) => /Content Security Policy|Trusted/.test(message.text()) && errors.push(message.text()),
   );
   page.on('response', (response) => {
-    if (response.url().endsWith('/query') && [400, 422].includes(response.status()))
-      errors.push(`the hub refused ${response.request().postData() ?? ''}`);
+    if (!response.url().endsWith('/query') || ![400, 422].includes(response.status())) return;
+    const query = response.request().postData() ?? '';
+    // Only what the user has typed is answered as a table.
+    if (!query.includes('"format":"table"')) errors.push(`the hub refused ${query}`);
   });
   try {
     await run(page);

@@ -212,7 +212,7 @@ pageTest('pictures are shown as thumbnails', 'datasets/default/samples/files?pat
 });
 
 pageTest('a comparison names the changed columns, and offers lines only for text', '', async (page) => {
-  await fluvial('dataset', 'tag', 'shop', 'q4');
+  await fluvial('dataset', 'tag', 'shop', 'q4', '--allow-loss');
   put('shop', {
     'orders/day=2026-01-01/part.csv': 'id,country,total\n1,fr,2.5\n2,de,3\n',
     'orders/day=2026-01-02/part.csv': 'id,country,total\n3,fr,4.5\n',
@@ -347,7 +347,7 @@ pageTest('a run that a program has reported stays in the lineage after a README 
   assert.ok(answer.ok, await answer.text());
   await until(`select 1 from lineage where output_dataset = 'model'`);
   put('model', { 'README.md': '# A model' });
-  await fluvial('dataset', 'tag', 'model', 'prod');
+  await fluvial('dataset', 'tag', 'model', 'prod', '--allow-loss');
   await until(`select 1 from lineage where output_dataset = 'model' and output_version = 2`);
   await visit(page, 'datasets/default/model/lineage?version=2');
   await shows(page.locator('.node'), /train.*reportedafter samples, .*public\.orders/);

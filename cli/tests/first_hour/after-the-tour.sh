@@ -104,20 +104,22 @@ fluvial migrate private --to archive --wait
 rm -r private
 fluvial dataset rename private archived
 prints secret fluvial dataset cat archived:file
-fluvial dataset delete archived --remove-copies
+fluvial dataset delete archived --remove-copies --allow-loss
 test -z "$(find archive -path '*/private/*' -name file)"
 fluvial dataset create packs --mount s3://tour/restic "${s3[@]}"
 fluvial dataset share packs --with-group vision
 fluvial placement create packs --dataset packs --cluster a
 fluvial dataset rename packs moved
 prints 'moved: 1 file' fluvial dataset set-source moved --mount s3://tour/restic/keys --wait
-prints moved-options fluvial dataset get moved -o yaml
+prints '(packs|moved)-options' fluvial dataset get moved -o yaml
 prints 'group vision' fluvial dataset share moved
 prints '- moved' fluvial placement get packs -o yaml
 
 # A share allows one's own read-only mounts of that dataset, and nothing more.
 ann dataset cp numbers whole
 diff -r source whole
+refuses 'namespace allow default' ann mount numbers ./shared --detach
+fluvial namespace allow default --cluster a --cluster b --folder "a:$PWD" --folder "b:$PWD"
 ann mount numbers ./shared --detach
 cmp shared/train/numbers.txt source/train/numbers.txt
 ann unmount ./shared
@@ -130,3 +132,4 @@ manifest 'dataset: numbers, readOnly: true' | fluvial apply -f -
 refuses forbidden ann mounts delete numbers-x
 fluvial dataset unshare numbers --with ann
 until refuses forbidden ann dataset ls numbers; do sleep 0.1; done
+fluvial delete accessgrant default

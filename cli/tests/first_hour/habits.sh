@@ -16,7 +16,7 @@ printf '# Not for the public.\r\n\r\nkeys/\r\n.env\r\n*.log\r\n' >ignored
 fluvial sync ./project --to ./out/listed --exclude-from ignored --exclude '!keep.log' --max-delete -1
 test "$(files out/listed)" = '2026/b.jpg 2026/cache/c.jpg a.jpg keep.log'
 refused "--exclude '!keep.log'" fluvial sync ./project --to ./out/none --exclude '*.log' --include keep.log
-fluvial sync ./project --to ./out/none --exclude "$PWD/project/keys" --dry-run 2>&1 | grep "write '/keys'"
+refused "write '/keys'" fluvial sync ./project --to ./out/none --exclude "$PWD/project/keys" --dry-run
 
 # A filter that selects nothing fails, but an empty source does not.
 refused 'selects none' fluvial sync ./project --to ./out/none --include '*.png'

@@ -38,7 +38,7 @@ refused SignatureDoesNotMatch fluvial sync ./site --to s3://data/keys --profile 
 mkdir project
 cp live project/aws-config
 echo text >project/notes
-AWS_CONFIG_FILE=project/aws-config fluvial sync ./project --to s3://data/project
+AWS_CONFIG_FILE=project/aws-config fluvial sync ./project --to s3://data/project --allow-left-out
 fluvial sync s3://data/project --to ./fetched --profile live
 test "$(ls fetched)" = notes
 

@@ -29,7 +29,7 @@ fluvial dataset tag photos v1
 echo five >photos/4.jpg
 fluvial dataset diff photos@v1 photos | grep '~ 4.jpg'
 echo six >photos/4.jpg
-fluvial dataset tag photos v2
+fluvial dataset tag photos v2 --allow-loss
 fluvial sync ./photos --to ./disk/photos
 fluvial dataset cp photos@v1: ./out
 grep -x 4 out/4.jpg

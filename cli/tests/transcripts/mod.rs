@@ -173,7 +173,7 @@ fn nothing_is_promised_that_the_copies_do_not_have() {
     Reader::new().prepare(
         r"mkdir source && for name in 1 2 3; do echo $name >source/$name; done
         fluvial sync ./source --to ./disk/copy
-        rm source/1 && fluvial sync ./source --to ./disk/copy
+        rm source/1 && fluvial sync ./source --to ./disk/copy --keep 0
         if fluvial restore ./source/1 --dry-run 2>refusal; then exit 1; fi
         grep 'no copy keeps' refusal
         fluvial sync ./disk --to ./second/disk 2>&1 | grep -F '.fluvial-versions, which is not copied'

@@ -110,9 +110,11 @@ fn operations_that_outlive_their_dataset_write_nothing() {
 
     run(api, "dataset delete d", 0, "deleted");
     dataset(&up, "second");
-    for (kind, name) in
-        [("datamigrate", "paused"), ("datamigrate", "both"), ("dataload", "later"), ("dataflow", "flow")]
-    {
+    // The followers go with their dataset.
+    for name in ["paused", "both"] {
+        wait_for(DEADLINE, name, || api.get("datamigrate", name).map_or(Ok(()), Err));
+    }
+    for (kind, name) in [("dataload", "later"), ("dataflow", "flow")] {
         until_dataset_deleted(api, kind, name);
     }
     until_dataset_deleted(api, "datamigrate", "often");

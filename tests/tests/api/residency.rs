@@ -94,7 +94,7 @@ fn data_keeps_to_its_region_and_waits_where_a_grant_is_narrowed() {
     until_rows(user, PAUSED, &["follower"]);
     run(user, "op cancel follower");
     until_rows(user, "select phase from operations where name = 'follower'", &["Cancelled"]);
-    run(user, "dataset delete d --remove-copies");
+    run(user, "dataset delete d --remove-copies --allow-loss");
     assert!(!folder.join("disk/d/salaries.csv").exists());
 
     for text in [&minio.secret_key, "salaries.csv", "marker-of-the-region"] {

@@ -268,7 +268,7 @@ fn a_root_opens_only_versions_of_its_own_dataset() {
 // Promise: backups/whose-snapshots
 #[test]
 fn a_restore_takes_only_snapshots_of_namespaces_where_its_creator_may_restore() {
-    let up = Up::start(1, &["a"]);
+    let up = Up::start_open(1, &["a"]);
     let admin = &up.api;
     let folder = up.folder();
     let run = |who: &Api, line: &str| who.fluvial(&line.split(' ').collect::<Vec<_>>());
@@ -301,7 +301,7 @@ fn a_restore_takes_only_snapshots_of_namespaces_where_its_creator_may_restore() 
 // Promise: ownership/rights
 #[test]
 fn an_adoption_needs_the_rights_to_the_storage_and_to_each_dataset() {
-    let up = Up::start(1, &["a"]);
+    let up = Up::start_open(1, &["a"]);
     let admin = &up.api;
     let source = up.folder().join("source");
     std::fs::create_dir(&source).unwrap();

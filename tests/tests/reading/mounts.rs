@@ -517,7 +517,7 @@ fn listing_of_the_top_directory_continues_in_its_version() {
 
 #[test]
 fn mount_of_a_shared_dataset_ends_with_that_dataset() {
-    let up = Up::start(1, &["a"]);
+    let up = Up::start_open(1, &["a"]);
     let api = &up.api;
     let source = up.folder().join("source");
     tree::make(&source, 1, 3, 100);

@@ -107,9 +107,10 @@ fn a_bucket_is_read_from_its_source_and_then_from_a_cache() {
     assert!(stat("dir").unwrap().contains("directory"));
     assert!(stat("none").unwrap_err().contains("NotFound"));
     assert_eq!(cold.get("set/empty").unwrap(), b"");
-    for key in ["set/none", "set/dir", "set/dir/", "set/large/below", "set/", "set", "none/large"] {
+    for key in ["set/none", "set/dir", "set/dir/", "set/large/below", "set/", "set"] {
         assert_eq!(cold.get(key), Err(404), "{key}");
     }
+    assert_eq!(cold.get("none/large"), Err(403), "the key is for one dataset");
     assert_eq!(contents(cold.open("set/dir/ü +%.txt", false)), b"small");
     assert!(cold.open("set/large", true).unwrap().is_none());
 
@@ -164,7 +165,7 @@ fn listings_are_in_key_order_for_every_prefix_delimiter_and_page_size() {
         up.api.path_dataset(name, &folder);
         keys.extend(paths.iter().chain(&["a.link"]).map(|path| format!("{name}/{path}")));
     }
-    let s3 = Settings::of(&up.api, &["set"]);
+    let s3 = Settings::of(&up.api, &["set", "set-2"]);
     for prefix in ["", "set", "set/", "set/a", "set/a/", "set/a-b", "set/a/y", "set/b", "set/b/", "none/", "/"] {
         for delimiter in ["", "/", "-"] {
             let entry = |key: &String| {
@@ -297,7 +298,7 @@ fn a_version_keeps_its_names_and_etags_when_it_is_copied() {
     assert_eq!(cat(api, &format!("set@{scanned}"), "link"), b"first");
 
     write(&source, "new", b"changed");
-    run("sync set --to mirror --wait").unwrap();
+    run("sync set --to mirror --keep 0 --wait").unwrap();
     // No copy has version 2, but its unchanged files are read from the source.
     assert_eq!(["null", "v1", "2", "9"].map(|version| s3.head_version("set/link", version)), [200, 200, 200, 404]);
     assert_eq!(s3.get("set@2/link").unwrap(), b"other");

@@ -138,7 +138,7 @@ fn reads_count_once_across_nodes_crashes_and_wrong_clocks() {
 // Promise: clusters/rights
 #[test]
 fn a_share_is_listed_and_its_readers_are_recorded_on_request() {
-    let up = Up::start(1, &["a"]);
+    let up = Up::start_open(1, &["a"]);
     let api = &up.api;
     dataset(api, "shared", "--label tier=hot");
     dataset(api, "private", "");

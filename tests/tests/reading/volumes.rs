@@ -142,6 +142,10 @@ async fn a_volume_outlives_its_mount_process_and_its_placement() {
     federation.api.kubectl(&["delete", "dataset", "set"]).unwrap();
     fs::write(folder.join("source/new"), "").unwrap();
     federation.api.path_dataset("set", &folder.join("source"));
+    // The Placement goes with its dataset.
+    wait_for(DEADLINE, "the Placement to go", || {
+        federation.api.fluvial(&["placement", "create", "near", "--dataset", "set", "--cluster", "a"])
+    });
     federation.api.wait_until("cachelocation", "set.a", "/status/cachedFiles", |files| *files == 2);
     let second = folder.join("pods/two/mount");
     let for_second = NodePublishVolumeRequest { target_path: second.display().to_string(), ..publish.clone() };

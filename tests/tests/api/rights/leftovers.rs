@@ -98,7 +98,7 @@ fn keys_move_out_of_default_while_a_copy_runs() {
 // Promise: ownership/claims
 #[test]
 fn a_namespace_that_is_made_again_inherits_nothing() {
-    let up = Up::start(1, &["a"]);
+    let up = Up::start_open(1, &["a"]);
     let admin = &up.api;
     let at = up.folder().display();
     admin.path_storage("disk", "a", &up.folder().join("disk"));

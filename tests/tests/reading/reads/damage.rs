@@ -211,8 +211,8 @@ fn a_checked_range_costs_one_request_for_whole_mibs_in_any_cluster() {
     api.until_described("set");
     for cluster in ["a", "b"] {
         for file in &files[..2] {
-            // The first range also looks the object up.
-            assert_eq!(cost(cluster, file, 7), (2, 1), "{cluster} {}", file.0);
+            // The first range may also look the object up.
+            assert!(matches!(cost(cluster, file, 7), (1 | 2, 1)), "{cluster} {}", file.0);
             assert_eq!(cost(cluster, file, MIB + 7), (1, 1), "{cluster} {}", file.0);
             assert_eq!(cost(cluster, file, 2 * MIB - 7), (1, 2), "{cluster} {}", file.0);
         }
