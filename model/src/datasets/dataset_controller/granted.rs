@@ -44,7 +44,9 @@ pub(super) fn enforce(inputs: &Inputs<'_>, next: &mut Plan) {
         if matches!(work, Work::Cache(_) | Work::Engine(_))
             && !grants.allows_cluster(boundary.scope.namespace, &cluster)
         {
-            boundary.scope.trusted = Some(serves_administrator(inputs, next, &cluster));
+            // A cache may outlive what asked for it, as a last copy does. Without any grant, the dataset decides.
+            let is_own_cache = matches!(work, Work::Cache(_)) && inputs.scope().is_unbound();
+            boundary.scope.trusted = Some(is_own_cache || serves_administrator(inputs, next, &cluster));
         }
         let relay_refusal = if matches!(work, Work::Cache(_)) { relay_refusals.remove(&cluster) } else { None };
         // Keep the assignment, or show its refusal in the status. A mount is also refused if its cluster's cache was.
