@@ -45,6 +45,12 @@ def client(fleet):
 
 
 @pytest.fixture
+def granted(client):
+    """Lets the hub choose among all clusters and Storages for the namespace."""
+    client.allow(client.namespace, clusters="*", storages="*", folders="*:/")
+
+
+@pytest.fixture
 def source(tmp_path):
     (tmp_path / "source/train").mkdir(parents=True)
     (tmp_path / "source/train/numbers.txt").write_text("1\n2\n3\n")

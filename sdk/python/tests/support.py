@@ -11,6 +11,7 @@ import threading
 import time
 import uuid
 from contextlib import contextmanager, suppress
+from pathlib import Path
 
 import pytest
 
@@ -145,3 +146,16 @@ class Files:
 
     def __getitem__(self, index):
         return self.read(self.names[index])
+
+
+ROOT = Path(__file__).parents[3]
+
+
+def run_page(page, is_wanted=bool, **scope):
+    """Runs the blocks of Python on a page of the manual, and returns their variables."""
+    text, scope = (ROOT / page).read_text(), {"__name__": "__main__", **scope}
+    blocks = [block for block in re.finditer(r"```python\n(.*?)```", text, re.DOTALL) if is_wanted(block[1])]
+    assert blocks
+    for block in blocks:
+        exec(compile("\n" * text.count("\n", 0, block.start(1)) + block[1], ROOT / page, "exec"), scope)
+    return scope

@@ -28,7 +28,7 @@ def test_a_dataset_is_changed_found_and_removed(client, source, storage, tmp_pat
 
     plan = dataset.sync(storage, "copy", follow=True, dry_run=True).run().wait().status["plan"]
     assert plan["idleMonth"]["listings"] > 0
-    run = dataset.sync(storage, "copy").run().wait()
+    run = dataset.sync(storage, "copy").run().wait(allow_left_out=True)
     until(lambda: "Complete" in [one["reason"] for one in run.events()])
     assert until(lambda: client.search("[1] école", namespace=client.namespace)["files"])[0]["path"] == "ÉCOLE [1].txt"
     assert client.search("àcole", namespace=client.namespace) == {"datasets": [], "files": []}

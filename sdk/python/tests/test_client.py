@@ -86,7 +86,7 @@ def test_keys_stay_in_a_secret_and_can_be_corrected(client, s3):
     storage.delete()
 
 
-def test_placements(client, dataset):
+def test_placements(client, granted, dataset):
     assert dataset.place("a").wait().clusters == ["a"]
     assert dataset.place("b").wait().clusters == ["b"]
     assert dataset.caches()["b"]["cachedBytes"] == 11

@@ -1,14 +1,10 @@
 """The manual, the README and the notebook run as they are written."""
 
 import os
-import re
-from pathlib import Path
 
 import psutil
 import pytest
-from support import needs_root, until
-
-ROOT = Path(__file__).parents[3]
+from support import ROOT, needs_root, run_page, until
 
 
 @pytest.fixture(autouse=True)
@@ -22,18 +18,11 @@ def newcomer(s3, tmp_path, monkeypatch):
     monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", s3["secret_access_key"])
 
 
-def run_page(page):
-    text, scope = (ROOT / page).read_text(), {"__name__": "__main__"}
-    blocks = list(re.finditer(r"```python\n(.*?)```", text, re.DOTALL))
-    assert blocks
-    for block in blocks:
-        exec(compile("\n" * text.count("\n", 0, block.start(1)) + block[1], ROOT / page, "exec"), scope)
-    return scope
-
-
 @needs_root
 def test_manual():
-    directory = run_page("docs/guides/python.md")["fleet"].data_dir
+    fleet = run_page("docs/guides/python.md", lambda block: "vineyard" not in block)["fleet"]
+    fleet.stop()
+    directory = fleet.data_dir
     assert not directory.exists()
     until(lambda: not any(str(directory) in str(one.info) for one in psutil.process_iter(["cmdline", "cwd"])))
 

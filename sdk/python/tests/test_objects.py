@@ -4,6 +4,7 @@ import numpy as np
 import pandas as pd
 import pyarrow as pa
 import pytest
+from support import needs_root, run_page
 
 import fluvial
 
@@ -48,3 +49,10 @@ def test_finding_the_socket(dataset, vineyard_socket, tmp_path, monkeypatch):
     fluvial.Objects().put("one", 1)
     monkeypatch.setenv("VINEYARD_IPC_SOCKET", str(vineyard_socket))
     assert dataset.objects.names() == ["one"]
+
+
+@needs_root
+def test_manual(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("FLUVIAL_KUBECONFIG", "")
+    run_page("docs/guides/python.md", lambda block: "vineyard" in block, fluvial=fluvial, fleet=fluvial.LocalFleet())

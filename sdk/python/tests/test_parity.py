@@ -19,7 +19,8 @@ WITHOUT = {
 }
 # The client or the object has these, and Python returns values.
 COMMON = {"help", "kubeconfig", "namespace", "all-namespaces", "output", "quiet", "verbose"}
-STEP = [Flow.run, Run.wait, Cron]
+REBOOT = {"until-reboot": "only the command installs a systemd unit for a local fleet"}
+STEP = [Flow.run, Run.wait, Cron, REBOOT]
 FS = fluvial.FluvialFileSystem
 KEEP = {f"keep-{period}": "keep" for period in ("last", "hourly", "daily", "weekly", "monthly", "yearly")}
 ACCESS = dict.fromkeys(("profile", "endpoint-url", "no-sign-request"), "options")
@@ -76,6 +77,8 @@ COUNTERPARTS = {
         Client.protect,
         fluvial.RuleOptions,
         CopyRule.wait,
+        REBOOT,
+        {"allow-left-out": "it only changes the command's exit status"},
         {"selector": "datasets", "to": "storages"},
         dict.fromkeys(("option", "secret-option"), "create_dataset and create_storage take them"),
         dict.fromkeys(("profile", "endpoint-url", "no-sign-request"), "they are options of datasets and storages"),

@@ -9,7 +9,7 @@ from support import unique, until
 import fluvial
 
 
-def test_copies_outlive_a_storage_and_the_source(client, dataset, source, tmp_path):
+def test_copies_outlive_a_storage_and_the_source(client, granted, dataset, source, tmp_path):
     one, two = (client.create_storage(unique(name), tmp_path / name, cluster="b") for name in ("one", "two"))
     for storage in (one, two):
         storage.label({"test": client.namespace})
@@ -64,7 +64,7 @@ def test_directories_stand_for_datasets_and_storages(client, source, tmp_path):
     # Otherwise the rule may copy the next file, and erasing it would have to wait for another pass.
     rule.delete()
     (source / "private").write_text("private")
-    had_it = dataset.tag("with-private").number
+    had_it = dataset.tag("with-private", allow_loss=True).number
     (source / "private").unlink()
     assert dataset.erase("private", timeout=60) == [had_it] and dataset.at("with-private").ls() == dataset.ls()
     (second,) = [copy["storage"] for copy in dataset.refresh().copies if copy["uri"].endswith("two/copy")]
@@ -82,7 +82,7 @@ def has_bytes(folder, contents):
 
 
 # Promise: protection/erase
-def test_an_erasure_reaches_the_copies_of_a_rule(client, source, tmp_path):
+def test_an_erasure_reaches_the_copies_of_a_rule(client, granted, source, tmp_path):
     secret = b"a passport number"
     (source / "private").write_bytes(secret)
     dataset = client.create_dataset("people", source)

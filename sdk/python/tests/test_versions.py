@@ -132,7 +132,7 @@ def test_the_tag_of_a_last_copy_goes_only_with_consent(client, dataset, source, 
     until(lambda: dataset.refresh().status["versions"][0].get("onlyCached"))
     until(lambda: not dataset.refresh().status.get("placedVersions"))
     remove = partial(dataset.tag, "v1", 2, force=True) if moves else partial(dataset.untag, "v1")
-    with pytest.raises(fluvial.ApiError, match="allow_loss=True"):
+    with pytest.raises(fluvial.ApiError, match=r"last copy.*allow_loss=True"):
         remove()
     remove(allow_loss=True)
     assert [one.number for one in dataset.versions() if one.tags] == ([2] if moves else [])
