@@ -63,7 +63,8 @@ fluvial protect ./photos --to ./a --to ./b -v 2>&1 | grep unchanged
 fluvial protect photos --copies 9 --name too-many 2>&1 | grep 'warning: photos: the rule cannot be met'
 fluvial delete copyrule too-many
 fluvial delete copyrule photos
-fluvial dataset remove-copy photos --from disk
+refused "would lose the last copy of photos@1" fluvial dataset remove-copy photos --from disk
+fluvial dataset remove-copy photos --from disk --allow-loss
 test ! -e disk/photos/4.jpg
 refused 'has no copy in Storage "disk"' fluvial dataset remove-copy photos --from disk
 
