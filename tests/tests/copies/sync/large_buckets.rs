@@ -98,8 +98,6 @@ fn an_object_that_the_next_page_shows_to_have_the_name_of_a_directory_is_taken_b
     until_there("the last object of the first page", || copy.join("last").is_file());
 
     is_held.store(false, Ordering::SeqCst);
-    api.wait_until("datamigrate", "first", "/status/phase", |phase| phase == "Complete" || phase == "Failed");
-    eprintln!("{:?}", api.fluvial(&["op", "report", "first"])); // DEBUG
     api.complete("first");
     assert_eq!(std::fs::read_to_string(copy.join("last/inside")).unwrap(), "a file");
     let status = &api.get("datamigrate", "first").unwrap()["status"];

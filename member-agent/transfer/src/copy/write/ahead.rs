@@ -268,6 +268,8 @@ impl Parents<'_> {
         let source_row = pass.listing.get(&path)?;
         let target_row = pass.at_target.get(&path)?;
         let is_usable = source_row.iter().chain(&target_row).all(|row| row.entry.is_directory())
+            // An object of this name may have been written before the listing showed it to be a directory too.
+            && pass.steps.written_ahead_among(source_row.as_slice())?.is_empty()
             && !pass.listing.reported(&path)?.is_some_and(|reason| reason.is_failure())
             && self.admit(path.parent(), mount)?;
         if is_usable && target_row.is_none() && pass.steps.writes.get(&path)?.is_none() {
