@@ -38,7 +38,8 @@ pub(super) async fn apply(
     for start in starts {
         let mut operation = start.operation.clone();
         begin(&mut operation.metadata, context.clock.now());
-        rules.iter().take(1).for_each(|rule| operation.metadata.inherit_creator(&rule.metadata));
+        // A drain has no rule, and acts with the rights of the dataset's creator.
+        operation.metadata.inherit_creator(rules.first().map_or(&dataset.metadata, |rule| &rule.metadata));
         let parent_dataset_uids = &DatasetUids::from([(dataset.metadata.name.clone(), dataset.metadata.uid.clone())]);
         let kind = Kind::of::<DataMigrate>();
         let value = child::to_value(&operation)?;

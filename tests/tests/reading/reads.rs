@@ -165,7 +165,11 @@ fn listings_are_in_key_order_for_every_prefix_delimiter_and_page_size() {
         up.api.path_dataset(name, &folder);
         keys.extend(paths.iter().chain(&["a.link"]).map(|path| format!("{name}/{path}")));
     }
-    let s3 = Settings::of(&up.api, &["set", "set-2"]);
+    // Only the variables have one key for several datasets.
+    let variables = up.api.run("dataset s3 set set-2");
+    let variable = |name| variables.split_once(name).unwrap().1.split(';').next().unwrap();
+    let s3 = Settings::of(&up.api, &["set"]).with("accessKeyId", variable("AWS_ACCESS_KEY_ID="));
+    let s3 = s3.with("secretAccessKey", variable("AWS_SECRET_ACCESS_KEY="));
     for prefix in ["", "set", "set/", "set/a", "set/a/", "set/a-b", "set/a/y", "set/b", "set/b/", "none/", "/"] {
         for delimiter in ["", "/", "-"] {
             let entry = |key: &String| {

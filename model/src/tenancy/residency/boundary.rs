@@ -195,7 +195,10 @@ impl<'a> Boundary<'a> {
             }
             missing_grants.extend(self.missing_folders(cluster, paths.into_iter()));
         };
-        let mut paths: Vec<&str> = work.endpoints().flat_map(confined_paths).collect();
+        // An adopted dataset's sources are open to an administrator who needs no grant.
+        let needs_grant =
+            |endpoint: &&Endpoint| endpoint.folder_access != FolderAccess::Open || !self.scope.needs_no_grant(false);
+        let mut paths: Vec<&str> = work.endpoints().filter(needs_grant).flat_map(confined_paths).collect();
         // A mount also needs its directory, and a relayed copy also needs the relay's cluster.
         match work {
             Work::Mount(mount)
@@ -204,7 +207,7 @@ impl<'a> Boundary<'a> {
                 paths.push(&mount.directory);
             }
             Work::Migrate(MigrateWork { relay: Some(relay), sources, .. }) => {
-                check_grants(&relay.cluster, sources.iter().flat_map(confined_paths).collect());
+                check_grants(&relay.cluster, sources.iter().filter(needs_grant).flat_map(confined_paths).collect());
             }
             _ => {}
         }

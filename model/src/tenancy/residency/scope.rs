@@ -55,7 +55,7 @@ impl<'a> Scope<'a> {
 
     /// Whether the object may put data in a place without a grant. A team's object must name the place, so that it does
     /// not spread everywhere when the team's last grant is deleted. An administrator's own work in `default` need not.
-    fn needs_no_grant(&self, is_named: bool) -> bool {
+    pub(super) fn needs_no_grant(&self, is_named: bool) -> bool {
         self.is_unbound() && (is_named || self.namespace == "default")
     }
 

@@ -36,8 +36,9 @@ fn two_hubs_that_choose_one_name_keep_their_own_keys() {
     let sources: Vec<_> = sources.lines().skip(1).filter_map(|row| row.split_once(',')).collect();
     assert_eq!(sources.len() as u64, 2 * ROUNDS, "{sources:?}");
     for (dataset, uri) in sources {
-        let secret = api.run(&format!("get secret default.{dataset}-options -n fluvial-system -o json"));
-        let secret: serde_json::Value = serde_json::from_str(&secret).unwrap();
+        let secret =
+            api.kubectl(&["get", "secret", &format!("default.{dataset}-options"), "-n=fluvial-system", "-o=json"]);
+        let secret: serde_json::Value = serde_json::from_str(&secret.unwrap()).unwrap();
         // These are the names of the buckets in Base64.
         let token = if uri.starts_with("s3://left/") { "bGVmdA==" } else { "cmlnaHQ=" };
         assert_eq!(secret["data"]["session_token"], token, "{dataset} at {uri}");
