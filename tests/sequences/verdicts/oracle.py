@@ -363,6 +363,8 @@ class Pass:
         has_cause = is_unlisted or any(
             entry.kind not in ("fifo", "socket") or not is_text(one.path) for one, entry in entries.items()
         )
+        # A rule protects only what a version can hold, even if an earlier sync has copied more.
+        has_cause |= self.command == "rule" and "no version can hold" in outcome.message
         if outcome.exit_status == LEFT_OUT and not has_cause and not self.written:
             yield ViolationError("exit status 3 means that more than fifos and sockets is missing", outcome.message)
 
