@@ -155,11 +155,7 @@ impl Api {
         let (entries, next_marker) = listing::list(&self.grants, access_key, &input.bucket, &query).await?;
         // A namespace that the user may not read gets the same error as one that does not exist.
         let has_no_readable_dataset = entries.is_empty()
-            && self
-                .grants
-                .readable(access_key, "", &format!("{}/", input.bucket))
-                .await
-                .is_ok_and(|keys| keys.is_empty());
+            && self.grants.readable(access_key, &input.bucket, "").await.is_ok_and(|keys| keys.is_empty());
         if has_no_readable_dataset {
             let message = format!(
                 "namespace {:?} has no dataset that you may read: the form is s3://NAMESPACE/DATASET/PATH",

@@ -201,12 +201,12 @@ fn a_checked_range_costs_one_request_for_whole_mibs_in_any_cluster() {
     api.run("migrate set --to store --mode move --wait");
     fs::remove_dir_all(&source).unwrap();
 
-    // Returns the requests and the whole MiBs that a range takes from the store.
+    // Returns the requests and the MiBs, rounded, that a range takes from the store.
     let cost = |cluster: &str, (name, contents): &(&str, Vec<u8>), offset: u64| {
         let url = Settings::of(api, &["set", "--cluster", cluster]).url("GET", &format!("set/{name}"));
         let (requests, bytes) = (proxy.requests(), proxy.bytes());
         assert_eq!(range(&url, offset).unwrap(), contents[offset as usize..][..100]);
-        (proxy.requests() - requests, (proxy.bytes() - bytes) / MIB)
+        (proxy.requests() - requests, (proxy.bytes() - bytes + MIB / 2) / MIB)
     };
     api.until_described("set");
     for cluster in ["a", "b"] {
