@@ -141,9 +141,11 @@ impl Image {
         let libraries = succeed(Command::new("/sbin/ldconfig").arg("-p"));
         for library in libraries.split_whitespace().filter(|word| needed.iter().any(|name| word.contains(name))) {
             self.add(Path::new(library), library.trim_start_matches('/'));
+            // The image's loader searches only the standard directories.
+            if let Some((_, name)) = library.rsplit_once('/').filter(|_| !library.starts_with("/lib")) {
+                self.add(Path::new(library), &format!("lib/{name}"));
+            }
         }
-        // It leads to libraries outside the standard directories.
-        self.add(Path::new("/etc/ld.so.cache"), "etc/ld.so.cache");
         let java = installed("java");
         let home = java.ancestors().nth(2).expect("java is in bin");
         self.add(&java, "opt/java/bin/java");
