@@ -231,7 +231,7 @@ impl Command {
                     arguments.left_out.apply(Box::pin(protect::run(kubeconfig, arguments)).await)
                 }
                 Self::Load(arguments) => load::run(kubeconfig, arguments).await,
-                Self::Backup(arguments) => backup::run(kubeconfig, arguments).await,
+                Self::Backup(arguments) => arguments.left_out.apply(backup::run(kubeconfig, arguments).await),
                 Self::Restore(arguments) => arguments.left_out.apply(backup::restore(kubeconfig, arguments).await),
                 Self::Repository(command) => repository::run(kubeconfig, command).await,
                 Self::Mount(arguments) => mount::run(kubeconfig, arguments).await,

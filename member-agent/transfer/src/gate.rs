@@ -100,7 +100,7 @@ impl Gate {
     }
 
     /// Fails if the target is a copy in a folder whose file system is not mounted, unless the work takes it over.
-    pub(crate) async fn check_disk(&self) -> Result<(), TransferError> {
+    pub async fn check_disk(&self) -> Result<(), TransferError> {
         let Some(records) = self.records.as_ref().filter(|records| !records.token.take_over) else { return Ok(()) };
         let (journal, target) = (records.journal.clone(), self.target.clone());
         blocking(move || disks::check(&journal, &target)).await

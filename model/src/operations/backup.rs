@@ -473,6 +473,7 @@ fn finish_with_snapshot(
     // A backup that read a copy also lacks the files that the scan left out, so it keeps the scan's report.
     let scan_report = if reads_copy { operation.report.take() } else { None };
     operation.report = written.files.clone().or(scan_report);
+    operation.data_left_out = operation.report.as_ref().and_then(|report| report.data_left_out().try_into().ok());
     message.extend(operation.report.iter().map(Summary::remark));
     status.snapshot = Some(written.snapshot.clone());
 

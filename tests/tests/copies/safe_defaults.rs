@@ -1,6 +1,8 @@
 //! Slips that would leak data or pass for success: each is refused, or made harmless, without any option.
 
+use std::ffi::OsStr;
 use std::fs::{self, File, Permissions};
+use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::PathBuf;
 use std::time::SystemTime;
@@ -74,6 +76,23 @@ fn a_new_fleet_grants_nothing_and_its_administrator_needs_no_grant() {
     up.api.path_storage("disk", "a", &up.folder().join("disk"));
     run(&up.api, "protect d --copies 1 --wait", 0, "");
     assert!(up.folder().join("disk/d/file").exists());
+    assert!(!run(&up.api, "dataset list", 0, "Ready").contains("NotGranted"));
+}
+
+#[test]
+fn a_name_that_is_not_utf8_is_never_left_out_or_removed_in_silence() {
+    let (up, source) = with_dataset();
+    let (api, top) = (&up.api, up.folder().display());
+    let name = OsStr::from_bytes(b"caf\xe9");
+    api.path_storage("disk", "a", &up.folder().join("disk"));
+    run(api, "sync d --to disk --wait", 0, "");
+    fs::write(up.folder().join("disk/d").join(name), "precious").unwrap();
+    run(api, "sync d --to disk --delete-foreign --wait", 0, "nothing was kept of 1 replaced or removed file");
+
+    fs::write(source.join(name), "data").unwrap();
+    run(api, &format!("repository create vault --cluster a --uri {top}/vault --password word"), 0, "");
+    run(api, "backup d --repository vault --wait -q", 3, "1 entry with data was left out");
+    run(api, "backup d --repository vault --wait --allow-left-out", 0, "");
 }
 
 // Promise: grants/registered

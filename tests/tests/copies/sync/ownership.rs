@@ -267,6 +267,13 @@ fn folder_stays_with_its_machine_and_its_file_system() {
     run(api, "sync d --to st --wait", 1, "nothing shows that this machine has the same one");
     assert!(!mirror.exists());
 
+    let usb = federation.folder().join("usb");
+    on_machine_of(&a, &format!("mkdir {0} && mount -t tmpfs usb {0}", usb.display()));
+    api.path_storage("usb", "a", &usb);
+    run(api, "sync d --to usb --wait", 0, "verified 1 file");
+    on_machine_of(&a, &format!("umount -l {}", usb.display()));
+    run(api, "dataset remove-copy d --from usb", 1, "which is not mounted there now");
+
     on_machine_of(&a, &format!("umount {at}"));
     run(api, "sync d --to near --wait", 1, "which is not mounted there now");
     run(api, "cluster remove a --keep-copies", 0, "");

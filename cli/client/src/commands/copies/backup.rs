@@ -36,6 +36,8 @@ pub struct Backup {
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
+    pub(crate) left_out: Consent,
+    #[command(flatten)]
     pub(crate) schedule: operation::ScheduleArgs,
     #[command(flatten)]
     start: operation::StartArgs,
@@ -95,7 +97,7 @@ pub struct Restore {
 /// Runs `fluvial backup`. A dry run always waits, since its result is the plan.
 pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Backup) -> Result<()> {
     let client = client::connect(kubeconfig).await?;
-    let Backup { dataset, repository, check, allow_stale, dry_run, schedule, start } = arguments;
+    let Backup { dataset, repository, check, allow_stale, dry_run, schedule, start, left_out: _ } = arguments;
     let operation::ScheduleFields { policy, schedule, trigger } = schedule.fields();
     let (dataset, version) = split_reference(&dataset);
     crate::commands::common::times::explain_time(&client, start.namespace.of(&client), (dataset, version)).await;
