@@ -91,6 +91,13 @@ impl Gate {
             let message = format!("{} overlaps {owner}; {}", self.target.redacted(), self.advice);
             return Err(TransferError::Overlap { message });
         }
+        if intent == Intent::Remove {
+            // The folder below a mount point is not the copy, whose files would stay.
+            self.check_disk().await.map_err(|error| match error {
+                TransferError::BadLocation { .. } => TransferError::NotOwner { message: error.to_string() },
+                error => error,
+            })?;
+        }
         match &self.records {
             Some(records) if is_idle => records.check_journal(&self.target)?,
             Some(records) => Box::pin(records.acquire(&self.target, intent)).await?,
@@ -100,7 +107,7 @@ impl Gate {
     }
 
     /// Fails if the target is a copy in a folder whose file system is not mounted, unless the work takes it over.
-    pub async fn check_disk(&self) -> Result<(), TransferError> {
+    pub(crate) async fn check_disk(&self) -> Result<(), TransferError> {
         let Some(records) = self.records.as_ref().filter(|records| !records.token.take_over) else { return Ok(()) };
         let (journal, target) = (records.journal.clone(), self.target.clone());
         blocking(move || disks::check(&journal, &target)).await

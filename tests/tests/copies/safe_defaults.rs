@@ -91,8 +91,9 @@ fn a_name_that_is_not_utf8_is_never_left_out_or_removed_in_silence() {
 
     fs::write(source.join(name), "data").unwrap();
     run(api, &format!("repository create vault --cluster a --uri {top}/vault --password word"), 0, "");
-    run(api, "backup d --repository vault --wait -q", 3, "1 entry with data was left out");
-    run(api, "backup d --repository vault --wait --allow-left-out", 0, "");
+    run(api, &format!("dataset create odd --source {top}/source --option skip_unsupported=true --wait"), 0, "");
+    run(api, "backup odd --repository vault --wait -q", 3, "1 entry with data was left out");
+    run(api, "backup odd --repository vault --wait --allow-left-out", 0, "");
 }
 
 // Promise: grants/registered

@@ -170,7 +170,9 @@ fn listings_are_in_key_order_for_every_prefix_delimiter_and_page_size() {
     let variable = |name| variables.split_once(name).unwrap().1.split(';').next().unwrap();
     let s3 = Settings::of(&up.api, &["set"]).with("accessKeyId", variable("AWS_ACCESS_KEY_ID="));
     let s3 = s3.with("secretAccessKey", variable("AWS_SECRET_ACCESS_KEY="));
-    for prefix in ["", "set", "set/", "set/a", "set/a/", "set/a-b", "set/a/y", "set/b", "set/b/", "none/", "/"] {
+    for prefix in
+        ["", "set", "set/", "set/a", "set/a/", "set/a-b", "set/a/y", "set/b", "set/b/", "set/none/", "none", "/"]
+    {
         for delimiter in ["", "/", "-"] {
             let entry = |key: &String| {
                 let rest = key.strip_prefix(prefix)?;

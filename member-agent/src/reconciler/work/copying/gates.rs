@@ -84,7 +84,6 @@ impl CopyTasks {
         let permits = if work.describe.is_some() { &self.description_permits } else { &self.core.scan_permits };
         let _permit = permits.take(&work.dataset.namespace).await;
         if work.checks_removal {
-            gate.check_disk().await?;
             gate.open(Intent::Remove).await?;
             return Ok(Report::Claim(ClaimReport::default()));
         }
