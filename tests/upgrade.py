@@ -339,7 +339,7 @@ def upgrade(fleet: Fleet, old: Path, new: Path) -> None:
     if check_mirrors:
         check_mirrors(new)
     fleet.run(new, "verify set")
-    fleet.run(new, "dataset tag set before")
+    fleet.run(new, "dataset tag set before --allow-loss")
     fleet.run(new, f"restore set --repository safe --cluster b --directory {folder}/restored --wait")
     fleet.run(old, "dataset cp set:/ ./copied")
     for name in ("mounted", "restored", "copied"):

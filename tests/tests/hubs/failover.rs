@@ -34,7 +34,7 @@ fn commands_go_on_to_the_next_hub_and_the_last_one_saves_a_snapshot() {
     fs::create_dir(path("source")).unwrap();
     fs::write(path("source/old"), "1").unwrap();
     api.path_dataset("set", &folder.join("source"));
-    api.fluvial(&["dataset", "tag", "set", "v1"]).unwrap();
+    api.fluvial(&["dataset", "tag", "set", "v1", "--allow-loss"]).unwrap();
     fs::rename(path("source/old"), path("source/new")).unwrap();
     api.fluvial(&["dataset", "rescan", "set", "--wait"]).unwrap();
 

@@ -75,7 +75,7 @@ impl<'a> Model<'a> {
 
     pub(super) fn move_tag_back(&mut self) {
         self.tagged = self.newest - 1;
-        self.fluvial(&format!("dataset tag NAME@{} prod --force", self.tagged));
+        self.fluvial(&format!("dataset tag NAME@{} prod --force --allow-loss", self.tagged));
     }
 
     /// Changes the first version's Placement to the newest version, so that no Placement needs the last copy of the
