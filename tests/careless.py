@@ -64,7 +64,7 @@ class Fleet:
         cleanup.callback(lambda: subprocess.run(["umount", disk], check=False))
         place = f"--data-dir {disk}/hub --listen 127.0.0.1:{port}"
         if port == self.ports[0]:
-            self.run(f"hub init {place} --kubeconfig {self.folder}/admin")
+            self.run(f"hub init {place} --separate-teams=false --kubeconfig {self.folder}/admin")
         else:
             self.run("status --wait")
             token = self.run("token create --hub -o name")
