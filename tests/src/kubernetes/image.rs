@@ -141,10 +141,6 @@ impl Image {
         let libraries = succeed(Command::new("/sbin/ldconfig").arg("-p"));
         for library in libraries.split_whitespace().filter(|word| needed.iter().any(|name| word.contains(name))) {
             self.add(Path::new(library), library.trim_start_matches('/'));
-            // The image's loader searches only the standard directories.
-            if let Some((_, name)) = library.rsplit_once('/').filter(|_| !library.starts_with("/lib")) {
-                self.add(Path::new(library), &format!("lib/{name}"));
-            }
         }
         let java = installed("java");
         let home = java.ancestors().nth(2).expect("java is in bin");
@@ -176,6 +172,10 @@ impl Image {
         let libraries = String::from_utf8(libraries).expect("the output should be UTF-8");
         for library in libraries.split_whitespace().filter(|word| word.starts_with('/')) {
             self.add(Path::new(library), library.trim_start_matches('/'));
+            // The image's loader searches only the standard directories.
+            if let Some((_, name)) = library.rsplit_once('/').filter(|_| !library.starts_with("/lib")) {
+                self.add(Path::new(library), &format!("lib/{name}"));
+            }
         }
     }
 

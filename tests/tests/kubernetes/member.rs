@@ -296,7 +296,9 @@ fn pods_keep_their_version(member: &Member, source: &Path) {
     }
     assert_eq!(member.cluster.get("dataprocess", "own").unwrap()["status"]["result"], "the third\nsecond");
 
-    api.fluvial(&["delete", "placement", "old", "newer", "--allow-loss"]).unwrap();
+    for name in ["old", "newer"] {
+        api.run(&format!("delete placement {name} --allow-loss"));
+    }
     until_reason(&member.cluster, "dataset", "models.2", "NotPlaced");
     member.until_read_again("old", "second");
     member.cluster.kubectl(&["delete", "pod", "old"]).unwrap();
