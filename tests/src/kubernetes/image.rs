@@ -54,7 +54,7 @@ impl Image {
     #[track_caller]
     pub fn python() -> Self {
         let where_it_is = "import os, sys, sysconfig\n\
-                           print(os.path.realpath(sys.executable), sysconfig.get_paths()['stdlib'], sep='\\n')";
+                           print(*map(os.path.realpath, [sys.executable, sysconfig.get_path('stdlib')]), sep='\\n')";
         let output = succeed(Command::new(bed_bin("python-models")).args(["-c", where_it_is]));
         let (program, modules) = output.trim_end().split_once('\n').expect("Python should print two paths");
         let program = Path::new(program);
