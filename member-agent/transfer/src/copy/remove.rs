@@ -11,7 +11,6 @@ use fluvial_base::transfer::Changes;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 
 use crate::TransferError;
-use crate::backend::skipped;
 use crate::copy::state::pass::Pass;
 use crate::copy::state::steps::{Owner, PlannedRemoval};
 use crate::copy::state::tables::for_rows_below;
@@ -81,8 +80,7 @@ async fn remove_one_unlisted(pass: &Pass, entry: &ReportedFile) -> Result<(), Tr
     let (reason, message) = match pass.target.remove_unlisted(entry).await {
         Ok(()) => {
             pass.tally().removed_foreign += 1;
-            let holds_data = !skipped::is_special_file(entry) && !entry.path.ends_with('/');
-            if let Some(undoing) = pass.undoing.as_ref().filter(|_| holds_data) {
+            if let Some(undoing) = pass.undoing.as_ref().filter(|_| !entry.is_without_data()) {
                 undoing.count_unkept(format!("no version can hold \"{}\": {}", entry.path, entry.message));
             }
             pass.at_target.withdraw_report(&entry.path, &entry.message)?;

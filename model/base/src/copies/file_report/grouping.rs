@@ -9,7 +9,7 @@ use std::fmt;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::row::{FileReason, ReportedFile};
+use super::row::{FileReason, ReportedFile, without_data};
 use crate::text::{number, plain};
 
 /// The most causes that a summary lists.
@@ -112,11 +112,14 @@ impl Causes {
         }
     }
 
-    /// Returns the `KEPT` most serious causes, each with its advice. Failures come first, then entries that were left
-    /// out, then the rest; within each group, the most frequent come first.
+    /// Returns the `KEPT` most serious causes, each with its advice. Failures come first, then data that was left
+    /// out, then other entries that were, then the rest; within each group, the most frequent come first.
     pub(super) fn gravest(self) -> Vec<ReportedCause> {
         let mut causes: Vec<_> = self.0.into_iter().map(|((reason, _), cause)| (reason, cause)).collect();
-        causes.sort_by_key(|(reason, cause)| (!reason.is_failure(), !reason.is_left_out(), Reverse(cause.count)));
+        causes.sort_by_key(|(reason, cause)| {
+            let lacks_nothing = *reason == FileReason::Vanished || without_data::ALL.contains(&cause.message.as_str());
+            (!reason.is_failure(), !reason.is_left_out(), lacks_nothing, Reverse(cause.count))
+        });
         causes.truncate(KEPT);
         // Each remedy is shown only once, with the first cause that it applies to.
         let mut advised_kinds = Vec::new();
@@ -179,6 +182,13 @@ mod tests {
                 r#"1 only at the target: "theirs""#,
             ]
         );
+    }
+
+    #[test]
+    fn data_that_was_left_out_comes_before_any_number_of_fifos() {
+        let fifos = (0..50).map(|n| ReportedFile::new(n, FileReason::Unsupported, without_data::FIFO));
+        let all = lines(fifos.chain([ReportedFile::new("a", FileReason::Unsupported, "its name is not UTF-8")]));
+        assert!(all[0].starts_with("1 left out: \"a\"") && all[1].starts_with("50 left out"), "{all:?}");
     }
 
     #[test]

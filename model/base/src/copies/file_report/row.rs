@@ -100,7 +100,7 @@ pub mod without_data {
     pub const MARKER_LEFT_OUT: &str = "this directory marker is not copied through a relay, with a version, with \
                                        owners, or beside sources that are not buckets";
 
-    pub(super) const ALL: [&str; 6] = [FIFO, SOCKET, DEVICE, SPECIAL, EMPTY_SHADOWED, MARKER_LEFT_OUT];
+    pub(crate) const ALL: [&str; 6] = [FIFO, SOCKET, DEVICE, SPECIAL, EMPTY_SHADOWED, MARKER_LEFT_OUT];
 }
 
 /// One row of a report.
@@ -118,7 +118,7 @@ impl ReportedFile {
     }
 
     /// Whether the row is that of an entry which is left out and holds no data, such as a socket.
-    pub(super) fn is_without_data(&self) -> bool {
+    pub fn is_without_data(&self) -> bool {
         self.reason == FileReason::Unsupported && without_data::ALL.contains(&self.message.as_str())
     }
 }
