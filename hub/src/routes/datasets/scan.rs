@@ -23,15 +23,18 @@ use crate::status::ApiError;
 const PATIENCE: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// `POST scan`: requests a scan of the dataset's sources if they can be scanned, and then waits for it like `GET scan`.
+/// `POST scan`: requests a scan of the dataset's sources, even if the last one failed, and waits like `GET scan`.
 pub(crate) async fn request(
     State(state): State<RoutesState>,
     Path(names): Path<(String, String)>,
     caller: Extensions,
 ) -> Result<Json<Value>, ApiError> {
     let freshness = rescan::freshness(&dataset(&state.objects, &names.0, &names.1).await?);
-    if matches!(freshness, Freshness::Scanned | Freshness::Scanning) {
+    if freshness != Freshness::Fixed {
         let edit = |dataset: &mut Dataset| {
+            if let Some(status) = dataset.status.as_mut().filter(|status| status.source_problem().is_some()) {
+                status.scan.request();
+            }
             let request = format!("{}{}", rescan::BY_READER, state.issuer.clock.now());
             dataset.metadata.annotations.insert(rescan::REQUESTED.to_owned(), request);
             Ok(dataset.status.as_ref().map_or(0, |status| status.version))

@@ -344,8 +344,13 @@ pub fn freshness(dataset: &Dataset) -> Freshness {
         .filter(|condition| [scanned::NO_MOUNTS, scanned::UNSUPPORTED].contains(&&*condition.reason));
     if status.root.is_none() || status.rollback.is_some() || dataset.sources().is_empty() {
         Freshness::Fixed
-    } else if let Some(why) = status.source_problem().or(blocking_condition.map(|condition| condition.message.as_str()))
-    {
+    } else if let Some(condition) = blocking_condition {
+        Freshness::Unknown(condition.message.clone())
+    } else if let Some(why) = status.source_problem() {
+        // The failure is older than an open request, and the sources may be back.
+        if status.scan.has_open_request() {
+            return Freshness::Scanning;
+        }
         Freshness::Unknown(why.to_owned())
     } else if status.observed_generation == dataset.metadata.generation
         && status.scan.rescan_handled == requested(dataset)
