@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use fluvial_base::account::Account;
+use fluvial_base::backends::FILE_NAME_OPTION;
 use fluvial_base::file_report::Summary;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -79,26 +80,24 @@ pub struct Holder<'a> {
 pub fn holders<'a>(datasets: &'a [Dataset], place: &Uri, remote_clusters: &[&str]) -> Vec<Holder<'a>> {
     let mut holders = Vec::new();
     for (dataset, status) in datasets.iter().filter_map(|dataset| Some((dataset, dataset.status.as_ref()?))) {
-        // Describe each source and copy as (URI, cluster, directory in the dataset, whether it is a copy).
+        // Describe each source and copy as (URI, cluster, the source's settings).
         let sources = dataset.readable_sources().into_iter();
-        let sources = sources.map(|(mount, uri)| (uri, status.source_cluster.as_deref(), mount.path, false));
-        let copies = status
-            .homes
-            .iter()
-            .filter_map(|copy| Some((Uri::parse(&copy.uri).ok()?, Some(&*copy.cluster), String::new(), true)));
-        for (root_uri, cluster, directory, is_copy) in
-            sources.chain(copies).filter(|(root_uri, ..)| root_uri.contains(place))
-        {
+        let sources = sources.map(|(mount, uri)| (uri, status.source_cluster.as_deref(), Some(mount)));
+        let copies =
+            status.homes.iter().filter_map(|copy| Some((Uri::parse(&copy.uri).ok()?, Some(&*copy.cluster), None)));
+        for (root_uri, cluster, mount) in sources.chain(copies).filter(|(root_uri, ..)| root_uri.contains(place)) {
             if root_uri.is_folder() && cluster.is_some_and(|cluster| remote_clusters.contains(&cluster)) {
                 continue;
             }
             let path_below_root = &place.path()[root_uri.path().len()..];
+            let (is_copy, mount) = (mount.is_none(), mount.unwrap_or_default());
             let holder = |path: &str| Holder { dataset: &dataset.metadata.name, path: path.to_owned(), is_copy };
             if path_below_root.is_empty() && status.files == 1 {
-                // The source may be this single file, whose path in the dataset is then its name.
-                holders.push(holder(place.path().rsplit('/').next().unwrap_or_default()));
+                // The source may be this single file, whose path in the dataset is then the name that it is synced under.
+                let own_name = place.path().rsplit('/').next().unwrap_or_default();
+                holders.push(holder(mount.options.get(FILE_NAME_OPTION).map_or(own_name, String::as_str)));
             }
-            let path = format!("{}/{}", directory.trim_matches('/'), path_below_root.trim_matches('/'));
+            let path = format!("{}/{}", mount.path.trim_matches('/'), path_below_root.trim_matches('/'));
             holders.push(holder(path.trim_matches('/')));
         }
     }

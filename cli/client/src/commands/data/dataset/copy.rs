@@ -65,7 +65,7 @@ pub(super) struct Version<'a> {
     pub dataset: String,
     pub number: u64,
     pub file: &'a str,
-    /// The name of the directory to create when the whole dataset is downloaded into an existing directory.
+    /// The name that it gets inside an existing directory.
     pub name: &'a str,
 }
 
@@ -74,7 +74,7 @@ pub(super) struct Version<'a> {
 pub(super) async fn download(client: &Client, version: Version<'_>, target: PathBuf, force: bool) -> Result<Copied> {
     let existing = if force { Existing::Overwrite } else { Existing::Refuse };
     let download = Download::open(client, version.dataset, &version.number.to_string(), existing).await?;
-    download.keeping_links().copy(version.name, version.file, target).await
+    download.restoring().copy(version.name, version.file, target).await
 }
 
 /// Uploads or downloads, depending on which argument names a dataset.
@@ -107,7 +107,9 @@ async fn copy(client: &Client, arguments: Arguments) -> Result<Copied> {
                 _ => Existing::Refuse,
             };
             let download = Download::open(client, common::path(namespace, name)?, version, if_exists).await?;
-            download.copy(name, path.trim_matches('/'), destination).await
+            let path = path.trim_matches('/');
+            let name = path.rsplit('/').next().filter(|last| !last.is_empty()).unwrap_or(name);
+            download.copy(name, path, destination).await
         }
         (None, _) => bail!("neither {source:?} nor {destination:?} is in a dataset: write one as NAME:PATH"),
     }

@@ -116,7 +116,7 @@ impl FileHistory<'_> {
         ))
     }
 
-    /// The latest of these versions that has the path.
+    /// The last of these versions that has the path.
     pub(super) async fn newest(&self, versions: &[VersionInfo]) -> Result<Option<VersionInfo>> {
         for info in versions.iter().rev().filter(|info| !info.version.lacks_manifest) {
             if self.has(info.version.number).await? {
@@ -124,6 +124,19 @@ impl FileHistory<'_> {
             }
         }
         Ok(None)
+    }
+
+    /// Whether the current version has the path, and another version that can be read has something else there.
+    pub(super) async fn was_replaced(&self, versions: &[VersionInfo]) -> Result<bool> {
+        let Some(current) = versions.iter().find(|info| info.current) else { return Ok(false) };
+        let current_entry = self.entry(current.version.number).await?;
+        for info in versions.iter().filter(|info| info.readable && !info.current && current_entry.is_object()) {
+            let entry = self.entry(info.version.number).await?;
+            if entry.is_object() && !is_same(&entry, &current_entry) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// Whether the version with this number has the path as a file or a link.

@@ -89,7 +89,7 @@ pub(crate) async fn run(client: &Client, namespace: &str, request: Request<'_>) 
         // Only a path in a source may be restored in place. In a copy, the next sync would undo the change.
         let source_path = if *is_copy { None } else { local_path.as_deref() };
         let request = Request { place: &place, ..request };
-        if let Some(version) = choose_version(&history, &request, source_path).await? {
+        if let Some(version) = choose_version(&history, &request, local_path.as_deref(), *is_copy).await? {
             return restore(&history, &request, source_path, &version).await;
         }
     }
@@ -116,16 +116,19 @@ const fn has_files(info: &VersionInfo) -> bool {
 /// Chooses the version to restore: the one that `--at` names, or else the newest readable one that has the path.
 /// Returns `None` if no version has it.
 ///
-/// `source_path` is the local path, if it lies in a source on this machine. If that path still exists, `--at` is
-/// required.
+/// `--at` is required for a path that exists in a source on this machine. In a copy or a bucket, it is required if the path
+/// has had other contents.
 async fn choose_version(
     history: &FileHistory<'_>,
     request: &Request<'_>,
-    source_path: Option<&Path>,
+    local_path: Option<&Path>,
+    is_copy: bool,
 ) -> Result<Option<Version>> {
     let FileHistory { client, namespace, name, file, .. } = *history;
     let place = request.place;
-    let versions = list_versions(client, namespace, name, None).await?;
+    let mut versions = list_versions(client, namespace, name, None).await?;
+    // A number need not show a version's age: the dataset may have returned to it, or have inherited it.
+    versions.sort_by_key(|info| (info.current, info.version.changed_time()));
     let Some(newest) = history.newest(&versions).await? else { return Ok(None) };
     if let Some(at) = request.at {
         let requested_version =
@@ -137,12 +140,16 @@ async fn choose_version(
         );
         return require_readable(requested_version, place).map(Some);
     }
-    if let Some(existing_metadata) = source_path.and_then(|source_path| source_path.symlink_metadata().ok()) {
+    let existing_metadata = local_path.and_then(|local_path| local_path.symlink_metadata().ok());
+    let is_in_source = !is_copy && existing_metadata.is_some();
+    let may_exist = existing_metadata.is_some() || local_path.is_none();
+    if is_in_source || (may_exist && history.was_replaced(&versions).await?) {
         Box::pin(history.print(versions)).await?;
         let folder = Path::new(place).parent().unwrap_or(Path::new(place)).display();
         let refill_advice =
             format!("; `fluvial dataset cp {name}@1:{file} {folder} --skip-existing` adds only what it lacks");
-        let advice = if existing_metadata.is_dir() { refill_advice.as_str() } else { "" };
+        let is_source_folder = is_in_source && existing_metadata.is_some_and(|metadata| metadata.is_dir());
+        let advice = if is_source_folder { refill_advice.as_str() } else { "" };
         bail!("{place} exists: choose one of its versions with --at, as in `--at yesterday` or `--at 1`{advice}");
     }
     // Prefer the newest version whose files can still be read. It may be an older one that only an outdated copy still
@@ -190,6 +197,12 @@ async fn restore(
         None => source_path.and_then(Path::parent).unwrap_or(Path::new("")).join("."),
     };
     let is_in_place = source_path.is_some() && to.is_none() && !is_beside_existing;
+    if let Some(source_path) = source_path.filter(|_| is_in_place) {
+        let is_obstacle = |folder: &&Path| folder.symlink_metadata().is_ok() && !folder.is_dir();
+        if let Some(obstacle) = source_path.ancestors().skip(1).find(is_obstacle) {
+            bail!("{} is no longer a directory: name another place for {place} with --to", obstacle.display());
+        }
+    }
     if dry_run {
         let destination_text = if is_in_place { "in place".to_owned() } else { format!("to {}", target.display()) };
         return output::say(&[

@@ -37,7 +37,7 @@ pub(super) struct Download<'a> {
     dataset: String,
     root: String,
     existing: Existing,
-    keeps_links: bool,
+    is_restore: bool,
 }
 
 /// What happens to a local file that is in the way.
@@ -140,16 +140,16 @@ impl<'a> Download<'a> {
     pub(super) async fn open(client: &'a Client, dataset: String, version: &str, existing: Existing) -> Result<Self> {
         let url = client::with_query(&format!("{dataset}/tree"), [("root", version), ("stat", "true")]);
         let root = text(&client::get(client, &url, JSON).await?, "root").to_owned();
-        Ok(Self { client, dataset, root, existing, keeps_links: false })
+        Ok(Self { client, dataset, root, existing, is_restore: false })
     }
 
-    /// Makes the download copy every symbolic link as a link, even if it points outside the copied tree. Restores need
-    /// this, because the links work again at their original location.
-    pub(super) fn keeping_links(self) -> Self {
-        Self { keeps_links: true, ..self }
+    /// Makes this the download of `fluvial restore`. It copies every symbolic link as a link, even one that points outside
+    /// the copied tree, because the links work again at their original location.
+    pub(super) fn restoring(self) -> Self {
+        Self { is_restore: true, ..self }
     }
 
-    /// Downloads the file or directory at `path` in the dataset `name` to `target`, or into `target` if that is a
+    /// Downloads the file or directory at `path` in the dataset to `target`, or into `target` as `name` if that is a
     /// directory. An empty `path` means the whole dataset.
     pub(super) async fn copy(&self, name: &str, path: &str, mut target: PathBuf) -> Result<Copied> {
         // Look the path up directly. If that fails, it may lead through symbolic links.
@@ -167,7 +167,7 @@ impl<'a> Download<'a> {
                 .with_context(|| format!("creating the directory {}", target.display()))?;
         }
         if target.is_dir() && !is_repeat {
-            target = checked_join(&target, path.rsplit('/').next().filter(|last| !last.is_empty()).unwrap_or(name))?;
+            target = checked_join(&target, name)?;
         }
         let root_item = Item { source, entry, target: target.clone(), depth: 0, followed: Vec::new() };
         let is_new_target = !target.exists();
@@ -254,7 +254,7 @@ impl<'a> Download<'a> {
         let target = text(&item.entry, "target");
         // An absolute link means the same wherever the copy is.
         let works_in_copy = target.starts_with('/') || stays_inside(target, item.depth);
-        if item.entry["type"] != "symlink" || works_in_copy || self.keeps_links {
+        if item.entry["type"] != "symlink" || works_in_copy || self.is_restore {
             return Ok(item);
         }
         item.followed.push(item.source.clone());
@@ -378,15 +378,25 @@ impl<'a> Download<'a> {
             return Ok(Outcome::Skipped);
         }
         let mode = u32::from_str_radix(text(entry, "mode"), 8).ok().map(|mode| mode & 0o777);
+        let alternative =
+            if self.is_restore { "name another place with --to" } else { "leave it with --skip-existing" };
         if entry["type"] == "directory" {
             if !merges_directories {
+                ensure!(
+                    existing_metadata.is_none(),
+                    "it exists and is not a directory: move it away, or {alternative}"
+                );
                 fs::DirBuilder::new().mode(mode.unwrap_or(0o755) | 0o700).create(target)?;
             }
             return Ok(Outcome::Copied);
         }
         ensure!(
+            !existing_metadata.as_ref().is_some_and(fs::Metadata::is_dir),
+            "it exists and is a directory: move it away, or {alternative}"
+        );
+        ensure!(
             existing_metadata.is_none() || self.existing == Existing::Overwrite,
-            "it exists: overwrite it with --force, or leave it with --skip-existing"
+            "it exists: overwrite it with --force, or {alternative}"
         );
         if entry["type"] == "symlink" {
             if existing_metadata.is_some() {
