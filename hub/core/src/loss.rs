@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 
 use fluvial_base::store::KeyValue;
-use fluvial_kinds::kinds::{Cluster, Dataset, Namespace, Placement, Storage};
+use fluvial_kinds::grants::Grants;
+use fluvial_kinds::kinds::{AccessGrant, Cluster, Dataset, Namespace, Placement, Storage};
 use fluvial_kinds::loss::{self, Change, Loss};
 use fluvial_kinds::meta::ObjectMeta;
 use fluvial_kinds::resource::{Kind, KindInfo, Resource as _};
@@ -23,7 +24,8 @@ pub struct Affected {
 
 /// Whether deleting an object of this kind can lose anything.
 pub fn concerns(info: &KindInfo) -> bool {
-    is::<Dataset>(info) || is::<Placement>(info) || is::<Namespace>(info) || is::<Storage>(info) || is::<Cluster>(info)
+    let holds_bytes = is::<Dataset>(info) || is::<Namespace>(info) || is::<Storage>(info) || is::<Cluster>(info);
+    holds_bytes || is::<Placement>(info) || is::<AccessGrant>(info)
 }
 
 /// Reads the metadata of an object of any kind, which holds its consent to a loss. `None` if there is no such object.
@@ -55,6 +57,9 @@ pub async fn of_deletion(
         affected = below(objects, &Dataset::INFO.prefix(), Change::RemoveClusters(&names)).await?;
     } else if is::<Storage>(info) {
         affected = below(objects, &Dataset::INFO.prefix(), Change::DeleteStorages(&names)).await?;
+    } else if is::<AccessGrant>(info) {
+        let delete = |grants: &mut Grants| grants.specs.retain(|name, _| !names.contains(name));
+        affected = of_revocation(objects, &delete).await?;
     } else if is::<Namespace>(info) {
         for name in &names {
             affected.extend(below(objects, &Dataset::INFO.namespace_prefix(name), Change::DeleteDataset).await?);
@@ -82,6 +87,40 @@ pub async fn of_deletion(
             }
         }
     }
+    Ok(affected)
+}
+
+/// What a change of the grants, or of the labels that they select, does to the datasets of the namespaces that lose a
+/// cluster. Their caches there are emptied.
+///
+/// # Errors
+/// If the store cannot be read.
+pub async fn of_revocation(
+    objects: &Objects,
+    change: &(dyn Fn(&mut Grants) + Sync),
+) -> Result<Vec<Affected>, ApiError> {
+    let before = crate::grants::load_all(objects, Consistency::Linearizable).await?;
+    let mut after = before.clone();
+    change(&mut after);
+    let mut affected = Vec::new();
+    if after.is_open() {
+        return Ok(affected);
+    }
+    // Unless a grant or a namespace's labels have changed, only a cluster with other labels can be lost.
+    let has_same_rules = (&before.specs, &before.namespaces) == (&after.specs, &after.namespaces);
+    let clusters =
+        before.clusters.iter().filter(|(name, labels)| !has_same_rules || after.clusters.get(*name) != Some(labels));
+    let clusters: Vec<&String> = clusters.map(|(name, _)| name).collect();
+    for namespace in before.namespaces.keys() {
+        let is_lost =
+            |name: &&&String| before.allows_cluster(namespace, name) && !after.allows_cluster(namespace, name);
+        let lost: BTreeSet<String> = clusters.iter().filter(is_lost).map(|name| (*name).clone()).collect();
+        if !lost.is_empty() {
+            let prefix = Dataset::INFO.namespace_prefix(namespace);
+            affected.extend(below(objects, &prefix, Change::RemoveClusters(&lost)).await?);
+        }
+    }
+    affected.retain(|one| !after.leaves_unbound(&one.dataset));
     Ok(affected)
 }
 

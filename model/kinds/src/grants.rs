@@ -97,6 +97,12 @@ impl Grants {
         if trust == Some(ADOPTED) && self.of(namespace).next().is_none() { &EVERYTHING } else { self }
     }
 
+    /// Whether an object needs no grant at all: an administrator has made or adopted it, and its namespace has none.
+    pub fn leaves_unbound(&self, object: &ObjectMeta) -> bool {
+        let is_adopted = object.annotations.get(TRUSTED).is_some_and(|trust| trust == ADOPTED);
+        (is_exempt(object) || is_adopted) && self.of(&object.namespace).next().is_none()
+    }
+
     /// Whether this namespace may use everything.
     pub fn is_open_to(&self, namespace: &str) -> bool {
         self.any(namespace, AccessGrantSpec::is_unlimited)

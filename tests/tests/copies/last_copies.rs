@@ -118,3 +118,34 @@ fn a_tag_says_that_bytes_are_kept_only_after_it_has_counted_them() {
     run(api, "sync d --to disk --wait", 0, "");
     run(api, "dataset tag d whole", 0, "kept in disk");
 }
+
+#[test]
+fn a_tag_scans_again_as_soon_as_the_source_is_back() {
+    let (up, source) = fleet();
+    let api = &up.api;
+    run(api, "sync d --to disk --wait", 0, "");
+    let away = up.folder().join("away");
+    fs::rename(&source, &away).unwrap();
+    run(api, "dataset tag d early", 1, "cannot be scanned");
+    run(api, "dataset tag d still-early", 1, "cannot be scanned");
+    fs::rename(&away, &source).unwrap();
+    run(api, "dataset tag d back", 0, "kept in disk");
+}
+
+// Promise: grants/last-cache
+#[test]
+fn taking_a_cluster_from_a_namespace_needs_consent_if_its_cache_is_a_last_copy() {
+    let (up, source) = fleet();
+    let api = &up.api;
+    run(api, "cluster label a zone=one", 0, "");
+    run(api, "namespace allow default --cluster zone=one", 0, "");
+    let _ = api.kubectl(&["delete", "accessgrant", "open"]);
+    run(api, "placement create kept --dataset d@1 --cluster a --wait", 0, "");
+    fs::write(source.join("one"), "a later result").unwrap();
+
+    let loss = "default/d@1 (2 files, 10 B, in the cache of a)";
+    run(api, "namespace allow default --cluster zone=one --undo", 1, loss);
+    run(api, "cluster label a zone=two", 1, loss);
+    assert_eq!(api.run("dataset cat d@1:one"), "first");
+    run(api, "namespace allow default --cluster zone=one --undo --allow-loss", 0, "configured");
+}

@@ -5,10 +5,12 @@ use std::time::Duration;
 
 use fluvial_base::store::{Txn, TxnOutcome};
 use fluvial_hub_core::admission::is;
-use fluvial_hub_core::loss::{Affected, of_deletion};
+use fluvial_hub_core::grants;
+use fluvial_hub_core::loss::{Affected, of_deletion, of_revocation};
 use fluvial_hub_core::objects::{Objects, Stored};
 use fluvial_hub_core::status::ApiError;
-use fluvial_kinds::kinds::{Dataset, Placement};
+use fluvial_kinds::grants::Grants;
+use fluvial_kinds::kinds::{AccessGrant, Cluster, Dataset, Namespace, Placement};
 use fluvial_kinds::loss::{self, ALLOW_LOSS, LastCopies};
 use fluvial_kinds::meta::ObjectMeta;
 use fluvial_kinds::resource::{KindInfo, Resource as _, Scope};
@@ -24,7 +26,7 @@ const SCAN_POLL: Duration = Duration::from_millis(25);
 /// The most datasets whose sources one deletion has scanned. For the others, the last scan counts.
 const MAX_SCANS: usize = 32;
 
-/// How a deletion was requested.
+/// How a deletion or an edit was requested.
 #[derive(Clone, Copy)]
 pub(crate) struct Request {
     pub allow_loss: bool,
@@ -54,30 +56,48 @@ pub(crate) async fn check_deletion(
     Ok((!lost.is_empty()).then(|| format!("{lost} is given up")).into_iter().chain(kept).collect())
 }
 
-/// Checks that editing a Placement from `old` to `new` loses no version. Returns a warning if its cache must keep a
-/// version's last copy. Other kinds always pass.
+/// Checks that editing an object from `old` to `new` loses no version. Returns a warning if a cache must keep a version's
+/// last copy.
 ///
 /// # Errors
-/// If the edit would drop a version's last copy, and the Placement lacks the annotation.
+/// If the edit would drop a version's last copy without consent.
 pub(crate) async fn check_edit(
     state: &ApiState,
     info: &KindInfo,
-    old: &Value,
-    new: &Value,
+    (old, new): (&Value, &Value),
+    request: Request,
 ) -> Result<Option<String>, ApiError> {
-    if !is::<Placement>(info) {
+    let is_allowed = request.allow_loss || new["metadata"]["annotations"][ALLOW_LOSS] == "true";
+    let is_relabelled =
+        (is::<Cluster>(info) || is::<Namespace>(info)) && old["metadata"]["labels"] != new["metadata"]["labels"];
+    let affected = if is::<Placement>(info) {
+        let (Ok(old), Ok(new)) = (Placement::from_value(old), Placement::from_value(new)) else { return Ok(None) };
+        if !loss::may_release(&old.spec, &new.spec) {
+            return Ok(None);
+        }
+        of_deletion(&state.objects, info, &[old.metadata]).await?
+    } else if (is::<AccessGrant>(info) && old["spec"] != new["spec"])
+        || (is_relabelled && !grants::load(&state.objects).await?.is_open())
+    {
+        let (key, value) = (info.key("", new["metadata"]["name"].as_str().unwrap_or_default()), new.to_string());
+        let edit = |grants: &mut Grants| _ = grants.apply(&key, Some(value.as_bytes()));
+        let affected = of_revocation(&state.objects, &edit).await?;
+        if !is_allowed && !request.dry_run && scan_sources(&state.objects, &affected).await? {
+            of_revocation(&state.objects, &edit).await?
+        } else {
+            affected
+        }
+    } else {
         return Ok(None);
-    }
-    let (Ok(old), Ok(new)) = (Placement::from_value(old), Placement::from_value(new)) else { return Ok(None) };
-    if !loss::may_release(&old.spec, &new.spec) {
-        return Ok(None);
-    }
-    let (lost, kept) = sum(info, of_deletion(&state.objects, info, &[old.metadata]).await?);
-    if lost.is_empty() || loss::is_allowed_by(&new.metadata) {
+    };
+    let (lost, kept) = sum(info, affected);
+    if lost.is_empty() || is_allowed {
         return Ok(kept);
     }
+    let flag = if is::<AccessGrant>(info) { "--allow-loss or " } else { "" };
     let message = format!(
-        "this would lose {lost}; tag it or sync it to a Storage, or give it up with the annotation {ALLOW_LOSS}=true"
+        "this would lose {lost}; {}sync it to a Storage, or give it up with {flag}the annotation {ALLOW_LOSS}=true",
+        if is::<Placement>(info) { "tag it or " } else { "" }
     );
     Err(ApiError::LastCopy { message })
 }

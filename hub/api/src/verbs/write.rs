@@ -36,7 +36,7 @@ use super::read::answer;
 use super::scale;
 use crate::fields::as_written;
 use crate::fields::ownership::{self, Manager};
-use crate::guards::{creator, escalation, flow_steps, identities, restore_scope, shared_inputs, trust};
+use crate::guards::{creator, escalation, flow_steps, identities, loss, restore_scope, shared_inputs, trust};
 use crate::request::body::{self, BodyFormat, Incoming};
 use crate::request::checks::allowed;
 use crate::request::negotiate::content_type;
@@ -524,7 +524,8 @@ async fn change(
         let admitted = admission::admit(&state.objects, target.kind, &mut object, Some(&current.object), origin).await;
         let admitted = admitted.map_err(|error| refused(subject.clone(), error))?;
         warnings.extend(check_rules_and_runtimes(state, target, &subject, &object, Some(&current.object)).await?);
-        warnings.extend(Box::pin(crate::guards::loss::check_edit(state, info, &current.object, &object)).await?);
+        let request = loss::Request { allow_loss: options.flag("allowLoss")?, dry_run };
+        warnings.extend(Box::pin(loss::check_edit(state, info, (&current.object, &object), request)).await?);
         if !is_administrator {
             warnings.extend(state.namespaces.grant_warnings(info, &object, Some(&current.object)));
         }

@@ -44,9 +44,12 @@ pub struct Arguments {
     /// A cluster, or '*', in which its users' jobs share the host's network and reach its local services. Can be repeated.
     #[arg(long, value_name = "CLUSTER")]
     host_network: Vec<String>,
-    /// Take these places back instead. Work there pauses, and copies stay.
+    /// Take these places back instead. Work there pauses, caches are emptied, and copies stay.
     #[arg(long)]
     undo: bool,
+    /// Take a cluster back even if a cache there has the last copy of a version.
+    #[arg(long, requires = "undo")]
+    allow_loss: bool,
 }
 
 /// The clusters, Storages, repositories and paths that the command has yet to grant, or to take back.
@@ -201,7 +204,7 @@ pub(super) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
     let client = client::connect(kubeconfig).await?;
     let empty_spec = AccessGrantSpec { namespaces: vec![namespace.clone()], ..AccessGrantSpec::default() };
     if arguments.undo {
-        return take_back(&client, &empty_spec, &Wanted::named_by(&arguments)?).await;
+        return take_back(&client, &empty_spec, &Wanted::named_by(&arguments)?, arguments.allow_loss).await;
     }
 
     // Names and selectors that match nothing are allowed, but are probably mistakes.
@@ -225,7 +228,7 @@ pub(super) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
             grant.spec.namespaces == empty_spec.namespaces && grant.spec.namespace_selector.is_none();
         if name != OPEN && is_for_this_namespace_alone {
             let remaining_places = wanted_places.clone().add_to(&mut grant.spec);
-            match store(&client, &grant, stored_grant.as_ref()).await {
+            match store(&client, &grant, stored_grant.as_ref(), arguments.allow_loss).await {
                 // Someone else has changed the grant meanwhile, so read it again and retry.
                 Err(error)
                     if conflicts < MAX_CONFLICTS && error.downcast_ref().and_then(Failure::code) == Some(409) =>
@@ -247,7 +250,7 @@ pub(super) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
 ///
 /// Fails without any change if one of them is not in those grants exactly as it was typed. `empty_spec` is an empty
 /// grant for the namespace.
-async fn take_back(client: &Client, empty_spec: &AccessGrantSpec, unwanted: &Wanted) -> Result<()> {
+async fn take_back(client: &Client, empty_spec: &AccessGrantSpec, unwanted: &Wanted, allow_loss: bool) -> Result<()> {
     let grants = objects::list::<AccessGrant>(client, "").await?;
     let is_for_this_namespace_alone = |grant: &&AccessGrant| {
         grant.spec.namespaces == empty_spec.namespaces && grant.spec.namespace_selector.is_none()
@@ -269,7 +272,7 @@ async fn take_back(client: &Client, empty_spec: &AccessGrantSpec, unwanted: &Wan
         "the namespace's own grants do not have all of these places, so none is taken back: see `fluvial get accessgrants`"
     );
     for (grant, stored_grant) in changed_grants {
-        let outcome = store(client, &grant, Some(stored_grant)).await?;
+        let outcome = store(client, &grant, Some(stored_grant), allow_loss).await?;
         output::print(&format!("accessgrant.fluvial.io/{} {outcome}", grant.metadata.name))?;
     }
 
@@ -285,14 +288,21 @@ async fn take_back(client: &Client, empty_spec: &AccessGrantSpec, unwanted: &Wan
 }
 
 /// Creates or updates a grant, and returns `created`, `configured` or `unchanged`.
-async fn store(client: &Client, grant: &AccessGrant, stored: Option<&AccessGrant>) -> Result<&'static str> {
+async fn store(
+    client: &Client,
+    grant: &AccessGrant,
+    stored: Option<&AccessGrant>,
+    allow_loss: bool,
+) -> Result<&'static str> {
     let (method, name, outcome) = match stored {
         Some(stored) if stored.spec == grant.spec => return Ok("unchanged"),
         Some(_) => (Method::PUT, Some(grant.metadata.name.as_str()), "configured"),
         None => (Method::POST, None, "created"),
     };
     let body = grant.to_value().context("writing the grant as JSON")?;
-    client::write(client, method, &objects::path(&AccessGrant::INFO, "", name), Some((JSON, &body))).await?;
+    let url =
+        client::with_query(&objects::path(&AccessGrant::INFO, "", name), allow_loss.then_some(("allowLoss", "true")));
+    client::write(client, method, &url, Some((JSON, &body))).await?;
     Ok(outcome)
 }
 
