@@ -37,7 +37,7 @@ use super::store::{Lease, PartialBytes};
 use crate::cached_file::mark_verified;
 use crate::engine::EngineError;
 
-/// Whom a range is for.
+/// Why a range is fetched.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Purpose {
     Range,
