@@ -2681,7 +2681,7 @@ spec:
                   deadline:
                     type: string
                     format: date-time
-                    description: When a cutover gives up.
+                    description: When a cutover gives up, or a sync stops waiting for the description of its copy.
                   comparingSeconds:
                     type: integer
                     format: int64
@@ -2689,8 +2689,8 @@ spec:
                   result:
                     type: string
                     description: |-
-                      The result message of a cutover that has switched the source. It is kept here until the new source has been
-                      scanned.
+                      The result message, while a cutover waits for the scan of its new source, or a sync for the description of its
+                      copy.
                   remark:
                     type: string
                     description: |-

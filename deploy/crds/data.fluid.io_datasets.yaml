@@ -1153,7 +1153,7 @@ spec:
                       type: object
                       properties:
                         area:
-                          description: 'For an adopted copy: the name of the directory that holds its set-aside files.'
+                          description: 'For an adopted or inherited copy: the name of the directory that holds its set-aside files.'
                           type: string
                         writtenFor:
                           description: The roots of the versions for which files may have been set aside.
@@ -1325,6 +1325,9 @@ spec:
                             compare.
                           type: integer
                           format: int64
+                        predecessor:
+                          description: Identifies the last copy of another dataset or fleet that a sync has found at this path, and inherited from.
+                          type: string
                         description:
                           description: The state of a copy's description, which is the record in its Storage from which a fleet can adopt the copy.
                           type: object

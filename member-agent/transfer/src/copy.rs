@@ -32,6 +32,7 @@ mod record;
 mod remove;
 mod restored;
 mod resume;
+mod room;
 pub(crate) mod state;
 mod succession;
 mod undo;

@@ -2,6 +2,7 @@
 
 use std::io;
 
+use fluvial_base::claim::Predecessor;
 use fluvial_base::manifest::{ReadError, RelativePath, Root};
 
 /// Maximum paths listed in an error.
@@ -333,6 +334,9 @@ pub enum TransferError {
         /// Names the location and its owner, and says what the user can do.
         message: String,
     },
+    /// Another dataset or fleet has synced to the target, and the hub does not know the versions that it keeps there.
+    #[error("another dataset or fleet has synced to this copy; the next sync takes over its restore points")]
+    Predecessor(Box<Predecessor>),
     /// The manifest could not be built.
     #[error("build manifest: {why}")]
     Build {

@@ -106,6 +106,15 @@ impl Gate {
         Ok(Permit { gate: self.clone() })
     }
 
+    /// Fails with [`TransferError::Predecessor`] if the target fills its Storage, and has the description of an earlier
+    /// copy that the hub does not know. Elsewhere, [`Self::open`] finds such a copy by its claim.
+    pub async fn check_descriptions(&self) -> Result<(), TransferError> {
+        match &self.records {
+            Some(records) => Box::pin(records.check_descriptions()).await,
+            None => Ok(()),
+        }
+    }
+
     /// Fails if the target is a copy in a folder whose file system is not mounted, unless the work takes it over.
     pub(crate) async fn check_disk(&self) -> Result<(), TransferError> {
         let Some(records) = self.records.as_ref().filter(|records| !records.token.take_over) else { return Ok(()) };
@@ -191,6 +200,14 @@ impl Permit {
     /// kept versions.
     pub fn for_area(&self, uri: &str) -> Self {
         Self { gate: Gate::new(Location { uri: uri.to_owned(), ..self.gate.target.clone() }) }
+    }
+
+    /// Removes the description from a copy that fills its Storage, which has one only while it keeps files.
+    pub async fn remove_inner_description(&self) -> Result<(), TransferError> {
+        match &self.gate.records {
+            Some(records) => Box::pin(records.remove_inner_description()).await,
+            None => Ok(()),
+        }
     }
 
     /// Gives up ownership of a copy whose files have been removed, by deleting its description and its claim from the

@@ -81,11 +81,17 @@ pub(crate) fn is_behind(dataset: &Dataset, status: &DatasetStatus, copy: &Datase
     copy.claim.recorded != hash(&wanted(dataset, status, copy, &Registry::default()))
 }
 
+/// The path of a copy in its Storage; empty if the copy is the whole Storage.
+pub(crate) fn path(copy: &DatasetCopy, storage: &Storage) -> Option<String> {
+    let base = Uri::parse(&storage.spec.uri).ok()?;
+    Some(Uri::parse(&copy.uri).ok()?.path().strip_prefix(base.path())?.trim_matches('/').to_owned())
+}
+
 /// The Storage's URI and the claim token for an assignment. `writer` identifies the work that was given the present
 /// counter and may write the claim. Without a `writer`, the work only checks the claim.
 pub(crate) fn token(copy: &DatasetCopy, storage: &Storage, claim: Claim, writer: Option<&str>) -> Option<(Uri, Token)> {
     let base = Uri::parse(&storage.spec.uri).ok()?;
-    let path = Uri::parse(&copy.uri).ok()?.path().strip_prefix(base.path())?.trim_matches('/').to_owned();
+    let path = path(copy, storage)?;
     let counter = copy.claim.counter;
     let token = Token {
         claim: Claim { path, counter, writer: writer.unwrap_or_default().to_owned(), ..claim },
@@ -94,6 +100,7 @@ pub(crate) fn token(copy: &DatasetCopy, storage: &Storage, claim: Claim, writer:
         take_over: copy.claim.taken_over && writer.is_some(),
         always: false,
         location: None,
+        known_predecessor: None,
     };
     Some((base, token))
 }

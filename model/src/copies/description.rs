@@ -315,7 +315,17 @@ impl Description {
     ///
     /// # Errors
     /// A message about the first value that no hub would have written.
-    pub fn checked(mut self) -> Result<Self, String> {
+    pub fn checked(self) -> Result<Self, String> {
+        let path = &self.copy.path;
+        let is_valid_path = RelativePath::parse(path).is_ok_and(|parsed| {
+            !parsed.is_root() && parsed.as_str() == path && parsed.components().all(|name| name != kept::DIRECTORY)
+        });
+        require(is_valid_path, || format!("\"{}\" is not a path that a copy may have", printable(path)))?;
+        self.checked_except_path()
+    }
+
+    /// As [`Self::checked`], for a reader that knows where the copy is. The copy may then fill its Storage.
+    pub fn checked_except_path(mut self) -> Result<Self, String> {
         // Check the names of the namespace, the dataset, the clusters and the rule.
         let clusters = self.source_cluster.iter().chain(&self.cutover_cluster);
         let names = [
@@ -379,14 +389,9 @@ impl Description {
         require(self.rollback.as_ref().is_none_or(is_known), || "it is rolled back to an unknown version".to_owned())
     }
 
-    /// Checks the part of the description that is about the copy: its path, its directory of kept files, its state and
-    /// its roots.
+    /// Checks the part of the description that is about the copy: its directory of kept files, its state and its roots.
     fn check_copy(&self) -> Result<(), String> {
-        let DescribedCopy { path, area: kept_directory, state, is_source, mirror, kept, .. } = &self.copy;
-        let is_valid_path = RelativePath::parse(path).is_ok_and(|parsed| {
-            !parsed.is_root() && parsed.as_str() == path && parsed.components().all(|name| name != kept::DIRECTORY)
-        });
-        require(is_valid_path, || format!("\"{}\" is not a path that a copy may have", printable(path)))?;
+        let DescribedCopy { area: kept_directory, state, is_source, mirror, kept, .. } = &self.copy;
         // The hub names this directory with a hash of 16 hex digits.
         require(kept_directory.len() == 16 && kept_directory.bytes().all(|byte| byte.is_ascii_hexdigit()), || {
             format!("\"{}\" is not the name of a directory of kept files", printable(kept_directory))

@@ -28,7 +28,7 @@ pub(crate) fn fills_storage(uri: &str, storage: &Storage) -> bool {
 /// The name of the directory in which a copy's replaced files are set aside. It is a hash of the copy's URI and
 /// operation.
 ///
-/// An adopted copy records the name instead, because its URI may have been spelt differently before.
+/// A copy that was adopted, or has inherited the directory from an earlier copy, records the name instead.
 pub(crate) fn area_name(copy: &DatasetCopy) -> String {
     if copy.keeping.area.is_empty() {
         short_hash(&format!("{} {}", copy.uri, copy.operation), 16)

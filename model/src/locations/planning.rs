@@ -14,7 +14,7 @@ use crate::backends::FILE_NAME_OPTION;
 use crate::copies::versions::restore_points;
 use crate::copies::{copy_state, kept};
 use crate::display::human_duration;
-use crate::kinds::dataset::history::Version;
+use crate::kinds::dataset::history::{Cause, Version};
 use crate::kinds::dataset::reference::split_reference;
 use crate::kinds::{DataMigrate, Dataset, DatasetCopy, DatasetRef, MigrateMode, Storage, StorageRef};
 use crate::names::printable;
@@ -251,7 +251,9 @@ pub fn hand_over(
     let is_undo_point = |version: &&Version| {
         copy.kept.contains(&version.root) && kept::is_only_for_undoing(old_status, &copy, &version.root)
     };
-    let undo_points: Vec<Version> = old_status.versions.iter().filter(is_undo_point).cloned().collect();
+    // To the new dataset they are displaced files, because they were never its state.
+    let displaced = |version: &Version| Version { cause: Cause::Displaced, ..version.clone() };
+    let undo_points: Vec<Version> = old_status.versions.iter().filter(is_undo_point).map(displaced).collect();
 
     // Another copy in the same directory takes over the files, so this record is simply dropped.
     if handover.is_absorbed {

@@ -24,6 +24,7 @@ use crate::reason::Reason;
 mod accounts;
 mod buckets;
 mod context;
+mod described;
 pub mod external;
 pub mod fan_out;
 pub mod follow;
@@ -40,6 +41,7 @@ mod running;
 mod selection;
 mod space;
 mod start;
+mod succession;
 mod synced_claims;
 mod undo;
 
@@ -55,6 +57,8 @@ pub fn step(inputs: &Inputs<'_>) -> Plan {
         Next::Idle
     } else if let Some((cluster, work)) = inputs.assigned {
         advance(&mut state, cluster, work)
+    } else if state.status.passes.result.is_some() && matches!(state.action, MigrateAction::Sync(_)) {
+        described::wait(&mut state)
     } else if state.status.passes.result.is_some() {
         modes::cutover::await_scan(&mut state)
     } else if state.is_stopping() {
@@ -202,6 +206,10 @@ fn advance(state: &mut State<'_>, cluster: &str, work: &MigrateWork) -> Next {
         Err(next) => return next,
     };
 
+    if let Some(predecessor) = report.result.as_ref().and_then(|result| result.predecessor.as_ref()) {
+        return succession::resume(state, cluster, work, predecessor);
+    }
+
     // The pass has ended. Record what all kinds of pass have in common.
     let report = modes::mirror::with_advice(state, &work, report);
     state.status.passes.ended = work.pass_number();
@@ -257,7 +265,7 @@ fn end_mirror_pass(state: &mut State<'_>, work: &MigrateWork, report: &MigrateRe
                 state.note(remark);
             }
             let reason = if modes::mirror::is_stale(state, work) { Reason::SyncedFromCopy } else { Reason::Synced };
-            follow::end_pass(state, OperationPhase::Complete, reason, &message)
+            described::end_pass(state, reason, &message)
         }
         Err((reason, message)) => {
             routes::outage::doubt_source(state, &reason);

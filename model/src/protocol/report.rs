@@ -19,6 +19,7 @@ pub use self::contents::ContentsReport;
 pub use self::process::{MAX_RESULT_BYTES, ProcessPhase, ProcessReport};
 use crate::account::Account;
 use crate::archive::{BucketSettings, Restores};
+use crate::claim::Predecessor;
 use crate::endpoint::Endpoint;
 use crate::engines::{self, EngineReport};
 use crate::file_report::Summary;
@@ -280,6 +281,9 @@ pub struct PassResult {
     pub files: Summary,
     pub stopped_by: Option<Limit>,
     pub set_aside: SetAside,
+    /// Set if the pass has stopped before it replaced anything, so that the hub can inherit from this copy first.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub predecessor: Option<Predecessor>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub times: Option<PassTimes>,
     /// The root that a scan of the same files would find. The blocks of that manifest are not stored.

@@ -21,6 +21,7 @@ mod registered;
 mod restore_points;
 mod rules;
 mod server_side;
+mod successors;
 mod tables;
 mod through;
 mod undo;

@@ -4,6 +4,7 @@ pub(crate) mod archived;
 pub(crate) mod backup;
 pub(crate) mod claim_target;
 pub(crate) mod comparison;
+pub(crate) mod descriptions;
 pub(crate) mod gates;
 pub(crate) mod inventory;
 pub(crate) mod kept;

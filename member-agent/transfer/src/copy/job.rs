@@ -100,6 +100,8 @@ pub struct Undo {
     pub roots: Vec<Root>,
     /// The last run whose [displaced](SetAside::displaced) files the hub has recorded.
     pub recorded_run: u32,
+    /// The size of the files that earlier passes have set aside.
+    pub kept_bytes: u64,
     /// How many bytes may be set aside, if a capacity or a quota limits them.
     pub room: Option<u64>,
     /// Whether the user allows replacing other people's files even if they cannot be saved.

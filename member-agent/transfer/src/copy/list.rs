@@ -32,6 +32,8 @@ pub(super) struct Listings {
     pub(super) last_pass: Option<Manifests>,
     /// Whether only the paths that are known to have changed were listed.
     pub(super) is_partial: bool,
+    /// Whether the target has descriptions among its files, which may be those of an earlier copy.
+    pub(super) has_descriptions: bool,
     pub(super) duration: Duration,
 }
 
@@ -58,7 +60,7 @@ pub(super) async fn list(run: &Run, is_target_absent: bool, feed: Feed) -> Resul
     let (tables, target_listing) =
         Box::pin(live_tables::settle(job, ctx, (sources, &source_listing), (target, target_listing), is_partial))
             .await?;
-    ends::hide_kept_files(job, &source_listing, &target_listing)?;
+    let has_descriptions = ends::hide_kept_files(job, &source_listing, &target_listing)?;
 
     let last_pass = last.map(|last| last.manifests);
     Ok(Listings {
@@ -67,6 +69,7 @@ pub(super) async fn list(run: &Run, is_target_absent: bool, feed: Feed) -> Resul
         tables,
         last_pass,
         is_partial,
+        has_descriptions,
         duration: began.elapsed(),
     })
 }

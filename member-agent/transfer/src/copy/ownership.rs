@@ -43,6 +43,11 @@ impl Ownership {
         self.gate.open(intent).await.map(drop)
     }
 
+    /// Checks that the descriptions inside the target are not those of an earlier copy with restore points.
+    pub(super) async fn check_descriptions(&self) -> Result<(), TransferError> {
+        self.gate.check_descriptions().await
+    }
+
     /// Claims the target before the first change. Later calls return the same permit.
     pub(super) async fn claim(&mut self, intent: Intent) -> Result<&Permit, TransferError> {
         let permit = match self.permit.take() {

@@ -19,9 +19,9 @@ use super::state::steps::Steps;
 use super::write::spool::clear_spool;
 use super::write::writer::Writer;
 use super::write::{self, ahead, archived, commits};
-use super::{prove, remove, undo};
+use super::{prove, remove, room};
 use crate::TransferError;
-use crate::gate::Permit;
+use crate::gate::{Intent, Permit};
 
 /// Runs a pass. `is_absent` says that the target is known not to exist.
 pub(super) async fn run(mut run: Run, is_absent: bool) -> Result<CopyReport, TransferError> {
@@ -73,7 +73,7 @@ async fn check_ownership(run: &Run) -> Result<(Ownership, Option<Listings>), Tra
 async fn after_listing(
     run: &Run,
     ownership: &mut Ownership,
-    Listings { source, target, tables, last_pass, is_partial, duration }: Listings,
+    Listings { source, target, tables, last_pass, is_partial, has_descriptions, duration }: Listings,
     ahead_steps: Option<Steps>,
     earlier_changes: &Changes,
 ) -> Result<CopyReport, TransferError> {
@@ -99,8 +99,11 @@ async fn after_listing(
     }
 
     // Claim the target, and carry out the plan.
+    if has_descriptions && plan.intent == Intent::Change {
+        ownership.check_descriptions().await?;
+    }
     let permit = ownership.claim(plan.intent).await?;
-    Box::pin(undo::check_room(&pass, &plan.changes, &plan.traffic)).await?;
+    Box::pin(room::check(&pass, &plan.changes, &plan.traffic)).await?;
     let apply = |writer| write_and_remove(run, writer, permit, plan, has_written_ahead);
     let applied = Writer::run(run, &pass, None, apply).await?;
     if run.job.mode == Mode::Check {

@@ -201,7 +201,7 @@ impl Succession {
     /// The records get no tags, so each file is read before it is trusted or removed.
     async fn inherit_described(&self, job: &str, claim: &Claim, blocks: &BlockStore) -> Result<(), TransferError> {
         let storage = &self.records.storage;
-        let Some(series) = description::newest(storage, claim).await? else { return Ok(()) };
+        let Some(series) = description::newest(storage, claim, &claim.owner()).await? else { return Ok(()) };
         let scratch = blocks.scratch()?;
         let store = BlockStore::open(scratch.path())?;
         let text = description::read(storage, &description::key(&claim.path), &series, &store).await?.text;

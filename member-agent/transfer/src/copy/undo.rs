@@ -1,72 +1,14 @@
-//! The parts of a pass that can be undone, apart from [saving](super::state::saving) single files: checking the room for
-//! them before it writes, and reporting what it has kept.
-
-use std::sync::Arc;
-use std::sync::atomic::Ordering;
+//! Reports what a pass that can be undone has kept. [`super::state::saving`] saves the single files.
 
 use fluvial_base::manifest::{Entry, RelativePath, Root};
-use fluvial_base::transfer::{Changes, Displaced, SetAside, Traffic};
+use fluvial_base::transfer::{Displaced, SetAside};
 
 use super::job::Mode;
-use super::remove;
 use super::state::pass::Pass;
-use super::state::steps::Owner;
 use crate::TransferError;
 use crate::backend::Tag;
-use crate::backend::local::LocalBackend;
 use crate::kept::{Evidence, Inventory, Keeper};
-use crate::records::listing::{Listed, Listing, Rows};
-
-/// The space that a file takes beyond its size, at most, on a usual file system.
-const BLOCK: u64 = 4096;
-
-/// Decides that nothing is kept if the Storage has no room for it, or if the pass fits its disk only without it.
-pub(super) async fn check_room(pass: &Arc<Pass>, changes: &Changes, traffic: &Traffic) -> Result<(), TransferError> {
-    let Some(undoing) = &pass.undoing else { return Ok(()) };
-    if changes.changed + changes.renamed + changes.all_removed() == 0 {
-        return Ok(());
-    }
-    let free_bytes = match pass.target.as_any().and_then(|target| target.downcast_ref::<LocalBackend>()) {
-        Some(folder) => folder.free_bytes().await?,
-        None => u64::MAX,
-    };
-    // A renamed file is copied, because its old name must keep its contents.
-    let renamed_bytes = traffic.reused.bytes;
-    let written_bytes = changes.bytes + BLOCK * (changes.added + changes.changed);
-    let is_disk_short = written_bytes + renamed_bytes > free_bytes;
-    if !is_disk_short && undoing.settings.room.is_none() {
-        return Ok(());
-    }
-    let (replaced_bytes, removed_bytes) = pass.blocking(old_bytes).await?;
-    let kept_bytes = replaced_bytes + removed_bytes + renamed_bytes;
-    let removes_first = pass.job.mode.rules().is_some_and(|rules| rules.delete_before);
-    let freed_bytes = replaced_bytes + if removes_first { removed_bytes } else { 0 };
-    let fits_only_without = is_disk_short && changes.bytes <= free_bytes.saturating_add(freed_bytes);
-    let exceeds_room = undoing.settings.room.is_some_and(|room| kept_bytes > room);
-    undoing.lacks_room.store(fits_only_without || exceeds_room, Ordering::Relaxed);
-    Ok(())
-}
-
-/// The sizes of the target's files that the plan replaces, and of those that it removes.
-fn old_bytes(pass: &Pass) -> Result<(u64, u64), TransferError> {
-    let mut replaced_bytes = 0;
-    let mut writes = Rows::of(&pass.steps.writes);
-    while let Some(row) = writes.next()? {
-        let old_size = pass.at_target.get(&row.path)?.map_or(0, |old| old.size());
-        // Another writer's file of the same size is compared first, and is probably equal.
-        if old_size != row.size() || pass.steps.owner(&row.path)? == Owner::Fluvial {
-            replaced_bytes += old_size;
-        }
-    }
-    let mut removed_bytes = 0;
-    for early in [true, false] {
-        remove::for_files(pass, early, |old| {
-            removed_bytes += if pass.steps.loses(&old.path)? { old.size() } else { 0 };
-            Ok(())
-        })?;
-    }
-    Ok((replaced_bytes, removed_bytes))
-}
+use crate::records::listing::{Listed, Listing};
 
 /// Builds the manifests of the displaced files that the hub has not recorded, and counts the files that were not kept.
 pub(super) fn set_aside(pass: &Pass) -> Result<SetAside, TransferError> {
@@ -102,7 +44,7 @@ fn displaced(pass: &Pass, area: &str, run: u32) -> Result<Displaced, TransferErr
 /// Checks which kept versions are still complete after a pass or a check. `root` is the target's current manifest.
 ///
 /// There may be hundreds of versions that are kept only for undoing passes. They have lost a file only if the last of
-/// them has, so the others are checked only then.
+/// them has or the area has shrunk, so the others are checked only then, and when they were just inherited.
 pub(super) async fn inventory(
     pass: &Pass,
     keeper: &Keeper,
@@ -125,7 +67,11 @@ pub(super) async fn inventory(
     let is_previous = |kept: &Root| matches!(pass.job.mode, Mode::Mirror { previous, .. } if previous == Some(*kept));
     let (last, earlier): (Vec<Root>, Vec<Root>) = undoing.settings.roots.iter().copied().partition(is_previous);
     let last_versions = check(&Vec::from_iter(last.into_iter().filter(|last| *last != root))).await?.versions;
-    if undoing.unkept().unkept > 0 || last_versions.iter().any(|(_, missing)| missing.is_some()) {
+    if undoing.unkept().unkept > 0
+        || last_versions.iter().any(|(_, missing)| missing.is_some())
+        || inventory.bytes < undoing.settings.kept_bytes
+        || matches!(pass.job.mode, Mode::Mirror { previous: None, .. })
+    {
         inventory.versions.extend(check(&earlier).await?.versions);
     }
     inventory.versions.extend(last_versions);

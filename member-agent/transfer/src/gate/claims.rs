@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use fluvial_base::claim::{Claim, Conflict, DIRECTORY, Token};
+use fluvial_base::claim::{Claim, Conflict, DIRECTORY, Predecessor, Token};
 use fluvial_base::manifest::{Entry, File, RelativePath};
 use fluvial_base::place::is_within;
 
@@ -241,8 +241,41 @@ impl Records {
         let seen = self.gather(target).await?;
         match self.first_conflict(&seen.claims) {
             Some((conflict, found)) => Err(self.refusal(target, conflict, found)),
-            None => Ok(seen.stored.claim().cloned().filter(|found| found.path == self.token.claim.path)),
+            None => {
+                self.require_known(seen.stored.claim().and_then(|found| self.token.predecessor(found)))?;
+                Ok(seen.stored.claim().cloned().filter(|found| found.path == self.token.claim.path))
+            }
         }
+    }
+
+    /// Fails if the work changes kept files, and the hub has yet to inherit those of this earlier copy.
+    fn require_known(&self, predecessor: Option<Predecessor>) -> Result<(), TransferError> {
+        match predecessor.zip(self.token.known_predecessor.as_ref()) {
+            Some((predecessor, known)) if predecessor.id != *known => {
+                Err(TransferError::Predecessor(Box::new(predecessor)))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Looks for an earlier copy in a Storage that the copy fills. No claim names it there, but its description does.
+    pub(super) async fn check_descriptions(&self) -> Result<(), TransferError> {
+        if self.directory().is_some() || self.token.known_predecessor.is_none() {
+            return Ok(());
+        }
+        match description::predecessor(&self.storage, &self.token.claim).await {
+            Err(error) if is_unavailable(&error) => Ok(()),
+            predecessor => self.require_known(predecessor?),
+        }
+    }
+
+    /// Removes the description of a copy that fills its Storage, where it lies among the copy's own files.
+    pub(super) async fn remove_inner_description(&self) -> Result<(), TransferError> {
+        if self.directory().is_some() {
+            return Ok(());
+        }
+        let _lock = self.journal.lock(&format!("description {}", journal_key(&self.storage))).lock_owned().await;
+        description::remove(&self.storage, "").await
     }
 
     /// Checks that this work may change the copy, and writes its claim of ownership unless it only plans or reads.
@@ -263,6 +296,7 @@ impl Records {
             if let Some((conflict, conflicting_claim)) = self.first_conflict(&seen_claims.claims) {
                 return Err(self.refusal(target, conflict, conflicting_claim));
             }
+            self.require_known(seen_claims.stored.claim().and_then(|found| self.token.predecessor(found)))?;
             if matches!(seen_claims.stored, Stored::Absent)
                 && let Err(error) = self.check_mounted().await
             {
@@ -333,8 +367,10 @@ impl Records {
         let last_change = own_claims.map(|seen_claim| seen_claim.changed_at).fold(claim.changed_at, u64::max);
         let shared_with =
             seen.stored.claim().map(|seen_claim| self.token.other_sources(seen_claim)).unwrap_or_default();
-        let claim =
-            Claim { changed_at: if changes_files { claim.counter } else { last_change }, shared_with, ..claim.clone() };
+        let owner_of = |source: &String| Some((source.clone(), seen.stored.claim()?.owner_of(source)?));
+        let owners = shared_with.iter().filter_map(owner_of).collect();
+        let changed_at = if changes_files { claim.counter } else { last_change };
+        let claim = Claim { changed_at, shared_with, owners, ..claim.clone() };
         let changed_time = if changes_files {
             Some(jiff::Timestamp::now().as_millisecond())
         } else {
@@ -436,11 +472,13 @@ impl Records {
         let comparison = self.compare(target).await?;
         if matches!(comparison, Comparison::Agrees | Comparison::Behind) {
             description::write(&self.storage, claim, update, blocks, fetch).await?;
-            // If several sources sync into one directory, only the claim's holder removes the descriptions of the
-            // others. The holder's own must stay, because it is the one from which the copy can be adopted.
-            let is_holder =
-                !claim.is_plain() || self.read(&claim.path).await?.claim().is_none_or(|found| self.token.is_own(found));
-            if let Err(error) = description::remove_earlier(&self.storage, claim, update.series, is_holder).await {
+            // If several sources sync into one directory, each keeps its last description for its successor. Only the
+            // claim's holder knows whose those are.
+            let stored = if claim.is_plain() { self.read(&claim.path).await? } else { Stored::Unavailable };
+            let has_left = |owner: &str| {
+                stored.claim().is_none_or(|found| self.token.is_own(found) && found.owners.values().all(|o| o != owner))
+            };
+            if let Err(error) = description::remove_earlier(&self.storage, claim, update.series, has_left).await {
                 tracing::warn!(
                     error = &error as &dyn std::error::Error,
                     "cannot remove an earlier description of a copy"
@@ -496,7 +534,7 @@ impl Records {
             return Ok(false);
         }
         self.remove_record(&own_claim.source).await?;
-        description::remove_earlier(&self.storage, own_claim, u64::MAX, false).await?;
+        description::remove_earlier(&self.storage, own_claim, u64::MAX, |_| false).await?;
         // In a plain claim, the first of the remaining sources takes this source's place.
         let source = if stored_claim.is_plain() { shared_with.remove(0) } else { String::new() };
         let remaining_claim = serde_json::json!(Claim { source, shared_with, ..stored_claim.clone() });
@@ -510,8 +548,7 @@ impl Records {
         if self.token.claim.is_plain() && self.leave_shared_directory().await? {
             return self.journal.forget_claim(&journal_key(target));
         }
-        if self.directory().is_some()
-            && let Err(error) = description::remove(&self.storage, &self.token.claim.path).await
+        if let Err(error) = description::remove(&self.storage, &self.token.claim.path).await
             && error.is_transient()
         {
             return Err(error);

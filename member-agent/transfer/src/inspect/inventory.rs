@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::ops::ControlFlow;
 
-use fluvial_base::claim::{Claim, DIRECTORY};
+use fluvial_base::claim::{Claim, DIRECTORY, MAX_SOURCES};
 use fluvial_base::manifest::{
     BlockHash, BlockRef, Item, Node, ReadError, RelativePath, Root, Totals, decode, diff, walk,
 };
@@ -22,8 +22,8 @@ use crate::{BlockStore, Location, TransferError};
 
 /// The most copies that are looked for in one Storage.
 const MAX_COPIES: usize = 1_000_000;
-/// The most descriptions (series of entries) that are considered for one copy. Normally a hub leaves only one.
-const MAX_SERIES: usize = 16;
+/// The most descriptions (series of entries) that are considered for one copy. Normally each source has one.
+const MAX_SERIES: usize = MAX_SOURCES + 16;
 /// An untrusted manifest may describe this many entries for each one that its blocks store, plus `MAX_SHARED_ENTRIES`.
 ///
 /// Equal directories share their blocks, so without a limit a few blocks could describe more entries than can ever be
@@ -88,6 +88,8 @@ pub async fn candidates(storage: &Location) -> Result<Vec<Candidate>, TransferEr
         candidates_by_key.len() <= MAX_COPIES
     })
     .await?;
+    // A copy that fills its Storage has no claim to show that it has become a source since, so it is never adopted.
+    candidates_by_key.remove(&description::key(""));
     if candidates_by_key.len() > MAX_COPIES {
         return Err(storage.bad(format!("it has more than {MAX_COPIES} claims and descriptions")));
     }

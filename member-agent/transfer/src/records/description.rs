@@ -14,7 +14,7 @@ use std::collections::{BTreeSet, HashSet};
 use std::fmt;
 
 use bytes::Bytes;
-use fluvial_base::claim::{Claim, DIRECTORY};
+use fluvial_base::claim::{Claim, DIRECTORY, Predecessor};
 use fluvial_base::manifest::{BlockHash, File, RelativePath, Root, decode, short_hash};
 use futures::future::BoxFuture;
 
@@ -47,7 +47,7 @@ pub struct Series {
 
 impl Series {
     pub(crate) fn new(claim: &Claim, number: u64) -> Self {
-        Self { owner: short_hash(&format!("{} {}", claim.fleet.id, claim.copy), 16), epoch: claim.fleet.epoch, number }
+        Self { owner: claim.owner(), epoch: claim.fleet.epoch, number }
     }
 
     /// Parses the name `OWNER.EPOCH.NUMBER`. Only the canonical spelling is accepted.
@@ -64,7 +64,7 @@ impl Series {
     /// The series of the claim's owner rank above all others, by epoch and then by number. The others rank by number
     /// alone.
     pub(crate) fn rank(&self, claim: Option<&Claim>) -> (Option<u64>, u64) {
-        let is_own = claim.is_some_and(|claim| Self::new(claim, 0).owner == self.owner);
+        let is_own = claim.is_some_and(|claim| claim.owner() == self.owner);
         (is_own.then_some(self.epoch), self.number)
     }
 }
@@ -103,7 +103,7 @@ pub(crate) fn files_of(storage: &Location, path: &str, source: &str) -> Location
 }
 
 /// Returns the path, relative to the Storage, of the directory that holds one copy's descriptions.
-fn directory(key: &str) -> String {
+pub(crate) fn directory(key: &str) -> String {
     format!("{DIRECTORY}/{CATALOG}/{key}")
 }
 
@@ -286,22 +286,28 @@ async fn find(
     Ok(all)
 }
 
-/// The newest series that the owner of a claim has written.
-pub(crate) async fn newest(storage: &Location, claim: &Claim) -> Result<Option<Series>, TransferError> {
-    let own = Series::new(claim, 0);
-    Ok(find(storage, claim, |series| series.owner == own.owner).await?.pop_last())
+/// The newest series that `owner` has written at the claim's path.
+pub async fn newest(storage: &Location, claim: &Claim, owner: &str) -> Result<Option<Series>, TransferError> {
+    Ok(find(storage, claim, |series| series.owner == owner).await?.pop_last())
 }
 
-/// Removes the series of the claim's owner that are older than series `number`. With `of_others`, it also removes all
-/// series of other owners.
+/// The copy that another owner has described last at the claim's path.
+pub(crate) async fn predecessor(storage: &Location, claim: &Claim) -> Result<Option<Predecessor>, TransferError> {
+    let own = claim.owner();
+    let newest = find(storage, claim, |series| series.owner != own).await?.into_iter().max_by_key(|one| one.number);
+    Ok(newest.map(|series| Predecessor { id: series.to_string(), owner: series.owner, description: None }))
+}
+
+/// Removes the series of the claim's owner that are older than series `number`, and all series of the other owners that
+/// `has_left` accepts.
 pub(crate) async fn remove_earlier(
     storage: &Location,
     claim: &Claim,
     number: u64,
-    of_others: bool,
+    has_left: impl Fn(&str) -> bool + Sync,
 ) -> Result<(), TransferError> {
     let own = Series::new(claim, number);
-    let is_earlier = |series: &Series| if series.owner == own.owner { *series < own } else { of_others };
+    let is_earlier = |series: &Series| if series.owner == own.owner { *series < own } else { has_left(&series.owner) };
     for series in find(storage, claim, is_earlier).await? {
         below(storage, &format!("{}/{series}", directory(&key(&claim.path)))).open_in_place()?.remove_all().await?;
     }
@@ -422,7 +428,7 @@ mod tests {
         let small = version(&blocks, 1, 1);
         for number in [7, 6] {
             write(&storage, &claim, &update(number, 0, &[small], &[]), &blocks, &fetch).await.unwrap();
-            remove_earlier(&storage, &claim, number, true).await.unwrap();
+            remove_earlier(&storage, &claim, number, |_| true).await.unwrap();
         }
         let exists = |number| all.join(Series::new(&claim, number).to_string()).exists();
         assert_eq!([5, 7].map(exists), [false, true], "a late write leaves a newer series alone");

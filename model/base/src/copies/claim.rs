@@ -5,8 +5,12 @@
 //! into the claim before it changes the copy. The agent changes nothing if the stored claim is ahead of the hub or has
 //! another owner.
 
+use std::collections::BTreeMap;
+
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+
+use crate::manifest::short_hash;
 
 /// The directory of a Storage that has Fluvial's own files: the claims, the descriptions, and the files of kept
 /// versions.
@@ -16,7 +20,7 @@ pub const DIRECTORY: &str = ".fluvial-versions";
 /// `advise_verification` replaces it for other copies.
 const OVERWRITE_ADVICE: &str = "; to overwrite it";
 /// How many sources of one directory a claim remembers.
-const MAX_SOURCES: usize = 256;
+pub const MAX_SOURCES: usize = 256;
 
 /// Rewrites a message of [`Token::describe`] for a copy that is not a mirror, and so cannot be synced to.
 pub fn advise_verification(message: &str) -> String {
@@ -74,6 +78,9 @@ pub struct Claim {
     /// The hashes of the other sources that are synced into the same directory, the most recent first.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub shared_with: Vec<String>,
+    /// For each of those sources, the [owner](Self::owner) that synced it last.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub owners: BTreeMap<String, String>,
     /// When a pass last began to change the files of a plain copy, in milliseconds since 1970.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub changed_time: Option<i64>,
@@ -89,6 +96,29 @@ impl Claim {
     pub fn sources(&self) -> impl Iterator<Item = &String> {
         std::iter::once(&self.source).chain(&self.shared_with).filter(|source| !source.is_empty()).take(MAX_SOURCES)
     }
+
+    /// A hash of the fleet and the copy, under which the copy's descriptions are stored.
+    pub fn owner(&self) -> String {
+        short_hash(&format!("{} {}", self.fleet.id, self.copy), 16)
+    }
+
+    /// The [owner](Self::owner) that last synced `source` into the directory, if that is known.
+    pub fn owner_of(&self, source: &str) -> Option<String> {
+        self.owners.get(source).cloned().or_else(|| (source == self.source).then(|| self.owner()))
+    }
+}
+
+/// The copy that a deleted dataset or another fleet has made at the target of a sync. The sync inherits its kept files
+/// and its restore points before it writes.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Predecessor {
+    /// Changes whenever that copy does, so that a sync inherits from each state once.
+    pub id: String,
+    /// The [owner](Claim::owner) of that copy.
+    pub owner: String,
+    /// The JSON of its description, once an agent has read a valid one and sent its manifests to the hub.
+    pub description: Option<String>,
 }
 
 /// The facts that let a sync between folders or URIs write where another source or fleet has already synced to.
@@ -125,6 +155,10 @@ pub struct Token {
     /// Set for the passes of a sync between locations.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub location: Option<LocationRights>,
+    /// Set for work that changes kept files: the id of the last [`Predecessor`] that the hub knows, or empty. The work
+    /// stops if it finds another.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub known_predecessor: Option<String>,
 }
 
 /// Why a token conflicts with the claim that is stored in the Storage.
@@ -177,6 +211,25 @@ impl Token {
         } else {
             found.sources().filter(|source| !is_own(source)).cloned().collect()
         }
+    }
+
+    /// The copy that this work continues according to the stored claim `found`, unless that is its own.
+    ///
+    /// In a shared directory, each source continues only its own copy. Nothing passes from one namespace to another.
+    pub fn predecessor(&self, found: &Claim) -> Option<Predecessor> {
+        let own = &self.claim;
+        if found.copy == own.copy || (&found.path, &found.namespace) != (&own.path, &own.namespace) {
+            return None;
+        }
+        let owner = if self.has_source_in(found) {
+            found.owner_of(&own.source)?
+        } else if self.location.is_some_and(|rights| rights.shares) && !self.replaces(found) {
+            return None;
+        } else {
+            found.owner()
+        };
+        let id = short_hash(&format!("{owner} {} {}", found.counter, found.writer), 16);
+        (owner != own.owner() && !self.is_inherited(found)).then_some(Predecessor { id, owner, description: None })
     }
 
     /// Whether this work's copy may lie inside the copy of the stored claim, or contain it.
@@ -321,6 +374,33 @@ mod tests {
         ] {
             assert_eq!(token.conflict(&found), expected, "{what}");
             assert_eq!(Token { take_over: true, ..token.clone() }.conflict(&found), None, "{what}");
+        }
+    }
+
+    // Promise: sync/successor
+    #[test]
+    fn a_sync_succeeds_the_last_copy_of_its_own_source_and_namespace() {
+        let of = |source: &str, fleet: &str| Claim { source: source.into(), ..claim(fleet, 1, fleet, 1, "w") };
+        let sharing = |owner: &Claim| Claim {
+            shared_with: vec!["a".into()],
+            owners: [("a".to_owned(), owner.owner())].into(),
+            ..of("b", "third")
+        };
+        let (own, earlier, other) = (of("a", "own"), of("a", "earlier"), of("b", "third"));
+        for (what, found, shares, expected) in [
+            ("its own copy", own.clone(), false, None),
+            ("its own copy before an adoption", Claim { copy: "own".into(), ..earlier.clone() }, false, None),
+            ("the same source from another fleet", earlier.clone(), false, Some(&earlier)),
+            ("another source that it replaces", other.clone(), false, Some(&other)),
+            ("another source that it joins", other.clone(), true, None),
+            ("a directory that it shares already", sharing(&own), true, None),
+            ("a directory that another fleet shared for it", sharing(&earlier), true, Some(&earlier)),
+            ("a copy around its own", Claim { path: "outer".into(), ..earlier.clone() }, false, None),
+            ("another namespace", Claim { namespace: "team".into(), ..earlier.clone() }, false, None),
+        ] {
+            let location = Some(LocationRights { fetched_time: None, shares });
+            let token = Token { claim: own.clone(), location, ..Token::default() };
+            assert_eq!(token.predecessor(&found).map(|found| found.owner), expected.map(Claim::owner), "{what}");
         }
     }
 

@@ -13,7 +13,7 @@ use jiff::{SignedDuration, Timestamp};
 
 use super::record::Found;
 use crate::kinds::DatasetStatus;
-use crate::kinds::dataset::history::{Cause, KeptFor, RestorePoint, Version};
+use crate::kinds::dataset::history::{KeptFor, RestorePoint, Version};
 use crate::protocol::report::{self, Totals};
 
 /// How many earlier restore points rules keep, besides the version that the copies have now. So do followers.
@@ -68,14 +68,21 @@ pub(crate) fn record_replaced(status: &mut DatasetStatus, number: u64, kept: (Ke
     thin(status, now);
 }
 
-/// Adds a sync's restore point of another dataset, whose copy this dataset takes over.
+/// Adds a restore point of another dataset or fleet, whose copy this dataset takes over. A version that the history
+/// lacks gets the next number, and keeps its cause and the periods in which it was current.
 pub(crate) fn inherit(status: &mut DatasetStatus, point: &Version) {
     let totals = Totals { files: point.files, directories: point.directories, bytes: point.bytes };
     let manifest = report::Version { root: point.root.clone(), totals, digested: point.digested };
-    let found = Found { manifest: &manifest, listed_as: None, cause: Cause::Displaced, time: point.time };
+    let found = Found { manifest: &manifest, listed_as: Some(&point.listing), cause: point.cause, time: point.time };
+    let known_versions = status.versions.len();
     let number = super::record::record(status, &found);
+    let is_new = status.versions.len() > known_versions;
     for version in status.versions.iter_mut().filter(|version| version.number == number) {
         version.restore_point = version.restore_point.or(point.restore_point);
+        if is_new && !point.is_displaced() {
+            version.replaced_time = point.replaced_time;
+            version.gaps.clone_from(&point.gaps);
+        }
     }
 }
 

@@ -239,7 +239,10 @@ fn attach_claim(
         // dry run.
         preconditions.claim.iter_mut().for_each(|(_, token)| token.known = u64::MAX);
     } else {
-        preconditions.claim.iter_mut().for_each(|(_, token)| token.always = may_prove_cutover);
+        if let Some((_, token)) = &mut preconditions.claim {
+            token.always = may_prove_cutover;
+            token.known_predecessor = work.updates_mirror().then(|| copy.claim.predecessor.clone());
+        }
         state.status.passes.took_over |= takes_over && writes;
         if let Some(copy_index) = copy_index {
             state.dataset_status.homes[copy_index] = copy;

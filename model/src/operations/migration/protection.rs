@@ -9,6 +9,7 @@ use crate::kinds::{CopyState, DatasetCopy, MigrateMode};
 use crate::protocol::desired::{Keep, MigrateWork};
 use crate::protocol::features;
 use crate::protocol::report::{MigratePhase, MigrateReport};
+use crate::text::count;
 
 /// The annotation that marks a child DataMigrate whose version the hub has chosen, rather than the user.
 pub(super) const UPSTREAM_VERSION: &str = "fluvial.io/upstream-version";
@@ -107,11 +108,18 @@ pub(super) fn ended(state: &mut State<'_>, work: &MigrateWork, report: &MigrateR
     undo::ended(state, work, report);
     let inventory = report.result.as_ref().and_then(|result| result.inventory.as_ref());
     let Some((copy, inventory)) = state.home_of(work).zip(inventory) else { return };
+    let has_shrunk = inventory.bytes < copy.kept_bytes;
+    let was_whole = |root: &String| !copy.keeping.damaged.contains_key(root);
+    let lost = inventory.versions.iter().filter(|(root, missing)| missing.is_some() && was_whole(root)).count();
     kept::record(copy, inventory);
     if report.phase == MigratePhase::Done
         && let Some(version) = &report.version
     {
         copy.keeping.damaged.remove(&version.root);
+    }
+    if has_shrunk && lost > 0 {
+        let versions = count(lost as u64, "earlier version", "earlier versions");
+        state.note(format!("the target has lost its kept files, so {versions} can no longer be restored in full"));
     }
 }
 

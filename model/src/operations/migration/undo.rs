@@ -49,7 +49,8 @@ pub(super) fn begin(state: &mut State<'_>, work: &mut MigrateWork, mut earlier_r
         kept::add(&mut earlier_roots, &copy.root);
     }
     let recorded_run = copy.keeping.displacing_runs.unwrap_or(0);
-    let undo = Undo { area, roots: earlier_roots, recorded_run, room: pass.spare_bytes, may_lose_foreign };
+    let kept_bytes = copy.kept_bytes;
+    let undo = Undo { area, roots: earlier_roots, recorded_run, kept_bytes, room: pass.spare_bytes, may_lose_foreign };
     pass.undo = Some(Box::new(undo));
 }
 

@@ -298,6 +298,9 @@ pub struct Undo {
     pub roots: Vec<String>,
     /// The last run whose [displaced](crate::transfer::Displaced) files the hub has recorded.
     pub recorded_run: u32,
+    /// The size of the files that are set aside already. If there are fewer bytes, somebody has removed some.
+    #[serde(default)]
+    pub kept_bytes: u64,
     /// How many bytes may be set aside, if a capacity or a quota limits them.
     pub room: Option<u64>,
     /// Whether the user allows replacing other people's files even if they cannot be saved.

@@ -21,7 +21,7 @@ fn read(path: impl AsRef<Path>) -> String {
 }
 
 /// The contents of the files that the copies in a Storage have set aside, sorted.
-fn kept_files(storage: &Path) -> Vec<String> {
+pub(super) fn kept_files(storage: &Path) -> Vec<String> {
     let entries = |directory: &Path| fs::read_dir(directory).into_iter().flatten().map(|entry| entry.unwrap().path());
     let areas = entries(&storage.join(".fluvial-versions")).filter(|area| area.file_name().unwrap().len() == 16);
     let mut contents = Vec::from_iter(areas.flat_map(|area| entries(&area)).flat_map(fs::read_to_string));
@@ -30,7 +30,7 @@ fn kept_files(storage: &Path) -> Vec<String> {
 }
 
 #[track_caller]
-fn until_kept(storage: &Path, expected: &[&str]) {
+pub(super) fn until_kept(storage: &Path, expected: &[&str]) {
     wait_for(DEADLINE, "the kept files", || {
         let found = kept_files(storage);
         if found == expected { Ok(()) } else { Err(found) }
@@ -238,4 +238,64 @@ fn earlier_syncs_can_be_undone_after_another_dataset_has_taken_over_the_copy() {
         "select dataset || '@' || version from versions where restore_point and dataset <> 'photos' order by version",
     );
     assert_eq!(api.run(&format!("dataset cat {}:a", point[0])), "first");
+}
+
+// Promise: sync/emptied-target
+#[test]
+fn a_sync_into_an_emptied_folder_says_that_its_restore_points_are_gone() {
+    let up = Up::start(1, &["a"]);
+    let api = &up.api;
+    let [source, disk] = ["photos", "disk"].map(|path| up.folder().join(path));
+    fs::create_dir(&source).unwrap();
+    let sync = format!("sync {} --to {}/photos", source.display(), disk.display());
+    for contents in ["first", "second one", "the third one"] {
+        fs::write(source.join("a"), contents).unwrap();
+        run(api, &sync, 0, "up to date");
+    }
+    fs::remove_dir_all(&disk).unwrap();
+    fs::create_dir(&disk).unwrap();
+    run(api, &sync, 0, "2 earlier versions can no longer be restored");
+    assert!(!run(api, &sync, 0, "up to date").contains("no longer"));
+}
+
+#[test]
+fn restore_asks_which_version_of_a_replaced_file_and_names_what_is_in_its_way() {
+    let up = Up::start(1, &["a"]);
+    let api = &up.api;
+    let [source, copy] = ["notes", "disk/notes"].map(|path| up.folder().join(path));
+    fs::create_dir_all(source.join("old")).unwrap();
+    ["plan", "same", "old/a"].into_iter().for_each(|name| fs::write(source.join(name), "first").unwrap());
+    let sync = format!("sync {} --to {}", source.display(), copy.display());
+    run(api, &sync, 0, "");
+    fs::write(source.join("plan"), "second").unwrap();
+    fs::remove_dir_all(source.join("old")).unwrap();
+    fs::write(source.join("old"), "a file").unwrap();
+    run(api, &sync, 0, "");
+
+    run(api, &format!("restore {}/plan", copy.display()), 1, "choose one of its versions with --at");
+    assert_eq!(restored_from(api, &copy.join("same")), "first");
+    let (below_file, other) = (source.join("old/a"), up.folder().join("other"));
+    run(api, &format!("restore {}", below_file.display()), 1, "old is no longer a directory: name another place");
+    let to_other = format!("restore {} --to {}", below_file.display(), other.display());
+    run(api, &to_other, 0, "Restored");
+    assert_eq!(read(other), "first");
+    run(api, &to_other, 1, "overwrite it with --force, or name another place with --to");
+}
+
+#[test]
+fn a_file_that_is_synced_under_another_name_is_restored_under_its_own() {
+    let up = Up::start(1, &["a"]);
+    let api = &up.api;
+    let file = up.folder().join("db/db.sql");
+    fs::create_dir(up.folder().join("db")).unwrap();
+    fs::write(&file, "first").unwrap();
+    let sync = format!("sync {} --to {}/disk/mon.sql", file.display(), up.folder().display());
+    run(api, &sync, 0, "");
+    fs::write(&file, "second").unwrap();
+    run(api, &sync, 0, "");
+    run(api, &format!("restore {} --at 1", file.display()), 0, "");
+    assert_eq!(read(file.with_file_name("db.v1.sql")), "first");
+    fs::remove_file(&file).unwrap();
+    run(api, &format!("restore {}", file.display()), 0, "");
+    assert_eq!(read(file), "second");
 }

@@ -11,7 +11,6 @@ use std::time::Duration;
 use fluvial_model::causes::chain;
 use fluvial_model::claim::Claim;
 use fluvial_model::copies::description::{Contents, Description, FoundCopy, InventoryPage};
-use fluvial_model::manifest::Root;
 use fluvial_model::poison::Locked as _;
 use fluvial_model::protocol::desired::{DatasetKey, Endpoint};
 use fluvial_model::protocol::report::Problem;
@@ -24,6 +23,7 @@ use futures::StreamExt as _;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
+use super::descriptions;
 use crate::reconciler::report::{self, WorkError};
 use crate::reconciler::work::tasks::{Inventory, Requests};
 use crate::state::ledger::Secrets;
@@ -187,29 +187,13 @@ impl Requests {
         let scratch = self.core.blocks.scratch().map_err(failure_text)?;
         let store = BlockStore::open(scratch.path()).map_err(failure_text)?;
         let stored_series = description::read(storage, &candidate.key, series, &store).await.map_err(failure_text)?;
-        let Some(text) = stored_series.text else {
-            return Err(invalid_description(stored_series.damage.unwrap_or_else(|| "it is gone".to_owned())));
-        };
-        let parsed_description: Description =
-            serde_json::from_str(&text).map_err(|error| invalid_description(error.to_string()))?;
-        let parsed_description = parsed_description.checked().map_err(invalid_description)?;
+        let parsed_description =
+            descriptions::parse(&stored_series).and_then(Description::checked).map_err(invalid_description)?;
         let is_of_another_path = description::key(&parsed_description.copy.path) != candidate.key;
         if is_of_another_path || claim.is_some_and(|claim| !parsed_description.matches(claim)) {
             return Err("its description is that of another copy".to_owned());
         }
-        // Check that the manifests are complete, and have the totals that the description states.
-        let root_names = parsed_description.roots();
-        let roots: Vec<Root> = root_names.iter().filter_map(|root| root.parse().ok()).collect();
-        let roots_to_check = roots.clone();
-        let scratch_store = store.clone();
-        let check_result =
-            fluvial_runtime::spawn_blocking(move || inventory::check_manifests(&roots_to_check, &scratch_store)).await;
-        let totals = check_result.map_err(|_| "the agent is shutting down")?.map_err(invalid_description)?;
-        root_names
-            .iter()
-            .zip(totals)
-            .try_for_each(|(root, totals)| parsed_description.check_totals(root, totals))
-            .map_err(invalid_description)?;
+        let roots = descriptions::checked_roots(&parsed_description, &store).await.map_err(invalid_description)?;
         // Compare the files in the Storage with the manifests: first the current version's, then those of kept
         // versions.
         let Some((root, kept_roots)) = roots.split_first() else {

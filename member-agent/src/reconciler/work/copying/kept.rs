@@ -2,7 +2,7 @@
 //! versions into an area, and maintaining an area.
 
 use fluvial_model::kinds::Progress;
-use fluvial_model::protocol::desired::{KeepWork, MigrateWork};
+use fluvial_model::protocol::desired::{self, KeepWork, MigrateWork};
 use fluvial_model::protocol::report::{
     Inventory, KeepReport, MigratePhase, MigrateReport, PassResult, Problem, Report, Version,
 };
@@ -22,7 +22,8 @@ pub(crate) fn undo_of(work: &MigrateWork) -> Result<Option<Undo>, WorkError> {
     let required_roots = work.keep().map_or(&[][..], |keep| &keep.roots);
     let roots = undo.roots.iter().filter(|root| !required_roots.contains(root)).map(|root| root.parse());
     let roots = roots.collect::<Result<_, _>>()?;
-    Ok(Some(Undo { roots, recorded_run: undo.recorded_run, room: undo.room, may_lose_foreign: undo.may_lose_foreign }))
+    let desired::Undo { recorded_run, kept_bytes, room, may_lose_foreign, .. } = *undo;
+    Ok(Some(Undo { roots, recorded_run, kept_bytes, room, may_lose_foreign }))
 }
 
 impl CopyTasks {
@@ -125,14 +126,16 @@ impl CopyTasks {
         let copy_uri = claim.and_then(|(storage, token)| storage.join(&token.claim.path).ok());
         let copy_location =
             Location { uri: copy_uri.map_or_else(|| area.uri.clone(), |uri| uri.to_string()), ..area.clone() };
-        let permit = self
-            .gate(copy_location, work.preconditions.as_deref(), secrets)
-            .open(Intent::Change)
-            .await?
-            .for_area(&area.uri);
+        let gate = self.gate(copy_location, work.preconditions.as_deref(), secrets);
+        gate.check_descriptions().await?;
+        let copy_permit = gate.open(Intent::Change).await?;
+        let permit = copy_permit.for_area(&area.uri);
         let displaced = (&self.journal, work.recorded_run);
         let inventory =
             maintain(&permit, &kept_roots, current_root, &import_sources, &self.core.blocks, displaced).await?;
+        if inventory.bytes == 0 {
+            copy_permit.remove_inner_description().await?;
+        }
         Ok(Report::Keep(KeepReport { inventory: Some(report::inventory(&inventory)), ..KeepReport::default() }))
     }
 }

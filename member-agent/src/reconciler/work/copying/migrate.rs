@@ -254,14 +254,20 @@ impl CopyTasks {
                 // bytes. Otherwise a series of small syncs would not be limited at all.
                 cancel.run_until_cancelled(limit.take(0)).await;
             }
-            copied.map_err(|error| self.copy_error(work, error))
+            match copied {
+                Err(TransferError::Predecessor(predecessor)) => Ok(Err(predecessor)),
+                copied => copied.map(Ok).map_err(|error| self.copy_error(work, error)),
+            }
         };
         // `await_allowance` is the outermost wrapper, so that the copy has released its permit before it waits for a
         // larger quota allowance.
         let copy = Box::pin(failover::unless_unreadable(copy, &failover_sources, progress_receiver.clone(), &stop));
         let copy = await_allowance(copy, work, cancel);
         let with_pass_number = |report| Report::Migrate(MigrateReport { pass: work.pass_number(), ..report });
-        let copied = self.follow_copy(id, generation, progress_receiver.clone(), copy, with_pass_number).await?;
+        let copied = match self.follow_copy(id, generation, progress_receiver.clone(), copy, with_pass_number).await? {
+            Ok(copied) => copied,
+            Err(predecessor) => return Box::pin(self.report_predecessor(work, secrets, *predecessor)).await,
+        };
 
         // The report names the manifest and the file report by their roots, so the hub must have their blocks first.
         for root in copied.set_aside.displaced.iter().map(|displaced| displaced.root).chain([copied.root]) {

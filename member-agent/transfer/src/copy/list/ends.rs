@@ -18,6 +18,7 @@ use crate::backend::local::blocking;
 use crate::backend::{Detail, Found, StorageBackend, raw_keys};
 use crate::copy::job::{CopyContext, CopyJob, Mode};
 use crate::copy::state::listings::listing_file;
+use crate::records::description;
 use crate::records::listing::partial::disjoint;
 use crate::records::listing::{Listed, Listing, OnPage, OpenMount, PAGE};
 
@@ -96,16 +97,27 @@ pub(crate) async fn list_target(
     }
 }
 
-/// Takes the copy's area of kept files out of the `target`'s listing. It is there if the copy fills its Storage.
-pub(crate) fn hide_kept_files(job: &CopyJob, source: &Listing, target: &Listing) -> Result<(), TransferError> {
-    let Ok(areas) = RelativePath::parse(DIRECTORY) else { return Ok(()) };
+/// Takes the copy's area of kept files and its descriptions out of the `target`'s listing. They are there if the copy
+/// fills its Storage. Returns whether there were descriptions.
+pub(crate) fn hide_kept_files(job: &CopyJob, source: &Listing, target: &Listing) -> Result<bool, TransferError> {
+    let Ok(areas) = RelativePath::parse(DIRECTORY) else { return Ok(false) };
     if !target.get(&areas)?.is_some_and(|row| row.entry.is_directory()) {
-        return Ok(());
+        return Ok(false);
     }
     let top = format!("{}/", job.target.uri.trim_end_matches('/'));
     let area = job.keep.as_ref().and_then(|keep| RelativePath::parse(keep.area.uri.strip_prefix(&top)?).ok());
     area.map_or(Ok(()), |area| target.remove_tree(&area))?;
-    if target.has_children(&areas)? || source.get(&areas)?.is_some() { Ok(()) } else { target.remove(&areas) }
+    let Ok(descriptions) = RelativePath::parse(&description::directory(&description::key(""))) else {
+        return Ok(false);
+    };
+    let has_descriptions = target.get(&descriptions)?.is_some();
+    target.remove_tree(&descriptions)?;
+    for directory in descriptions.parent().into_iter().chain([areas]) {
+        if !target.has_children(&directory)? && source.get(&directory)?.is_none() {
+            target.remove(&directory)?;
+        }
+    }
+    Ok(has_descriptions)
 }
 
 /// Updates the `last` pass's listings at the prefixes that are known to have changed, and returns them as (source,

@@ -20,7 +20,7 @@ use crate::routing::route;
 
 /// The names of this module's conditions. Each appears in the dataset's status only while it is false.
 const VERSIONS_KEPT: &str = "VersionsKept";
-const AREAS_MAINTAINED: &str = "KeptFilesMaintained";
+pub(super) const AREAS_MAINTAINED: &str = "KeptFilesMaintained";
 const ATTRIBUTES_KEPT: &str = "AttributesKept";
 
 /// Maintains the set-aside files of every copy, retires replaced copies, and sets the conditions that report problems
@@ -270,6 +270,11 @@ fn work(
     inputs.clusters.get(&task.cluster)?;
     let origin = status.homes.iter().find(|old| old.id() == task.from && old.state != CopyState::Removing);
     let import = |root: &String| route::version_source(origin?, inputs.storages, root)?.endpoints.pop();
+    // Another fleet may have inherited the kept files since, and added versions that this hub does not know.
+    let mut preconditions = ownership::preconditions(inputs, status, copy, Preconditions::default());
+    if let Some((_, token)) = &mut preconditions.claim {
+        token.known_predecessor = Some(copy.claim.predecessor.clone());
+    }
     Some(Work::Keep(KeepWork {
         dataset: key(inputs.dataset),
         request: task.id.clone(),
@@ -279,7 +284,7 @@ fn work(
         imports: task.imports.iter().map(import).collect::<Option<Vec<Endpoint>>>()?,
         candidates: task.candidates.clone(),
         recorded_run: copy.keeping.displacing_runs.unwrap_or(0),
-        preconditions: Some(Box::new(ownership::preconditions(inputs, status, copy, Preconditions::default()))),
+        preconditions: Some(Box::new(preconditions)),
     }))
 }
 

@@ -5,16 +5,19 @@
 //! until it ends, so frequent changes cannot keep a long write from finishing; after a write whose outcome is unknown,
 //! a new series of entries begins.
 
+use std::collections::BTreeMap;
+
 use fluvial_kinds::locations::is_registered;
 use jiff::{SignedDuration, Timestamp};
 
+use super::areas::AREAS_MAINTAINED;
 use super::ownership;
 use crate::copies::claims::{self, Hold};
 use crate::copies::description::Description;
 use crate::copies::kept;
 use crate::datasets::dataset_controller::context::{Inputs, Plan, WorkById, condition, key};
 use crate::kinds::dataset::{DescriptionEntry, DescriptionFailure, DescriptionStatus, DescriptionWrite};
-use crate::kinds::{CopyState, DatasetCopy, DatasetStatus, Storage};
+use crate::kinds::{Cluster, CopyState, Dataset, DatasetCopy, DatasetStatus, Storage};
 use crate::manifest::short_hash;
 use crate::meta::ConditionStatus;
 use crate::protocol::desired::{ClaimWork, DescribeWork, Work};
@@ -85,13 +88,39 @@ pub(crate) fn plan(inputs: &Inputs<'_>, next: &mut Plan) {
 /// Whether a description may be written for a copy. The copy must hold a version, must not be leaving, and its
 /// ownership must be settled.
 ///
-/// A mirror that takes up its whole Storage has no directory for a description.
+/// A mirror that takes up its whole Storage would have the description among its own files, so it gets one only while
+/// it has kept files there anyway.
 fn may_describe(copy: &DatasetCopy, storage: &Storage) -> bool {
     !copy.root.is_empty()
         && copy.state != CopyState::Removing
         && Hold::of(copy).is_none()
         && !copy.claim.taken_over
-        && !kept::fills_storage(&copy.uri, storage)
+        && (!kept::fills_storage(&copy.uri, storage) || copy.kept_bytes > 0)
+}
+
+/// The fingerprint of the description that a copy should have.
+pub(crate) fn wanted_hash(dataset: &Dataset, status: &DatasetStatus, copy: &DatasetCopy, storage: &Storage) -> String {
+    let path = claims::path(copy, storage).unwrap_or_default();
+    Description::of(dataset, status, copy, &path, Timestamp::UNIX_EPOCH).fingerprint(copy.claim.changed_at)
+}
+
+/// Whether a copy's stored description is out of date, and nothing is known to keep an agent from writing it.
+pub(crate) fn is_pending(
+    dataset: &Dataset,
+    status: &DatasetStatus,
+    copy: &DatasetCopy,
+    storage: &Storage,
+    clusters: &BTreeMap<String, Cluster>,
+) -> bool {
+    let state = copy.claim.description.as_deref().cloned().unwrap_or_default();
+    let is_maintenance_blocked =
+        copy.keeping.maintenance.is_some() && status.conditions.iter().any(|other| other.kind == AREAS_MAINTAINED);
+    may_describe(copy, storage)
+        && copy.outage.is_none()
+        && state.failure.is_none()
+        && !is_maintenance_blocked
+        && can_write_descriptions(clusters, &copy.cluster)
+        && state.written.is_none_or(|entry| entry.hash != wanted_hash(dataset, status, copy, storage))
 }
 
 /// A hash of what must stay the same within one series of description entries: the fleet, the dataset, the copy's last
@@ -121,9 +150,8 @@ fn attempt(inputs: &Inputs<'_>, copy: &DatasetCopy, storage: &Storage) -> String
 }
 
 /// Whether a cluster is available and its agent can write descriptions.
-fn can_write_descriptions(inputs: &Inputs<'_>, cluster: &str) -> bool {
-    inputs
-        .clusters
+fn can_write_descriptions(clusters: &BTreeMap<String, Cluster>, cluster: &str) -> bool {
+    clusters
         .get(cluster)
         .is_some_and(|cluster| route::is_available(cluster) && features::supports(cluster, features::DESCRIPTIONS))
 }
@@ -159,7 +187,7 @@ fn record_write_result(inputs: &Inputs<'_>, copy: &DatasetCopy, storage: &Storag
         _ if write.deadline <= inputs.now => {
             format!("cluster {} has not written it in {WRITE_TIMEOUT:#}", write.cluster)
         }
-        _ if write.entry.basis == basis(inputs, copy) && can_write_descriptions(inputs, &write.cluster) => {
+        _ if write.entry.basis == basis(inputs, copy) && can_write_descriptions(inputs.clusters, &write.cluster) => {
             state.writing = Some(write);
             return;
         }
@@ -206,7 +234,7 @@ fn begin_write(
         return None;
     }
     let cluster = ownership::executor(inputs, copy, features::DESCRIPTIONS);
-    if !can_write_descriptions(inputs, &cluster) {
+    if !can_write_descriptions(inputs.clusters, &cluster) {
         return None;
     }
 

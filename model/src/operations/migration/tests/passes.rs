@@ -4,13 +4,15 @@ mod accounts;
 mod buckets;
 mod claim_targets;
 mod cutovers;
+mod described;
 mod following;
 mod ownership;
 
 use super::*;
 use crate::copies::versions::{Keeping, keeping};
+use crate::datasets::dataset_controller::copies::descriptions;
 use crate::kinds::datamigrate::{Follow, RelocatedTable};
-use crate::kinds::dataset::scanned;
+use crate::kinds::dataset::{DescriptionEntry, scanned};
 use crate::kinds::{MigrateVerify, Outage};
 use crate::protocol::report::{Inventory, PassResult};
 use crate::reason::Reason;
@@ -46,7 +48,28 @@ impl Run {
         run
     }
 
+    /// Runs a step. If a sync then waits for the description of its copy, writes that and runs another.
     fn step(&mut self, report: Option<MigrateReport>) -> (OperationPhase, String) {
+        let result = self.single_step(report);
+        let operation = &self.world.operation;
+        if operation.spec.mode != MigrateMode::Sync || operation.status.as_ref().unwrap().passes.result.is_none() {
+            return result;
+        }
+        self.describe_copies();
+        self.single_step(None)
+    }
+
+    fn describe_copies(&mut self) {
+        let dataset = self.world.dataset.clone();
+        let status = dataset.status.as_ref().unwrap();
+        for (index, copy) in status.homes.iter().enumerate() {
+            let hash = descriptions::wanted_hash(&dataset, status, copy, &self.world.storages[&copy.storage]);
+            self.known().homes[index].claim.description.get_or_insert_default().written =
+                Some(DescriptionEntry { hash, ..DescriptionEntry::default() });
+        }
+    }
+
+    fn single_step(&mut self, report: Option<MigrateReport>) -> (OperationPhase, String) {
         let assigned = self.assigned.as_ref().map(|(cluster, work)| (cluster.as_str(), work));
         let report = report.map(|report| MigrateReport { pass: self.work().pass_number(), ..report });
         let next = step(&Inputs { now: self.now, ..self.world.inputs(assigned, report.as_ref()) });

@@ -223,7 +223,7 @@ impl DatasetCopy {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct KeepStatus {
-    /// For an adopted copy: the name of the directory that holds its set-aside files.
+    /// For an adopted or inherited copy: the name of the directory that holds its set-aside files.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub area: String,
     /// The roots of the versions for which files may have been set aside.
@@ -315,6 +315,9 @@ pub struct ClaimStatus {
     /// The value of `counter` at the last pass that may have changed the copy, because it had files to write or to
     /// compare.
     pub changed_at: u64,
+    /// Identifies the last copy of another dataset or fleet that a sync has found at this path, and inherited from.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub predecessor: String,
     pub description: Option<Box<DescriptionStatus>>,
 }
 

@@ -231,13 +231,13 @@ pub struct PassStatus {
     /// A pass has used `takeOver`, so the option does not apply to later passes.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub took_over: bool,
-    /// When a cutover gives up.
+    /// When a cutover gives up, or a sync stops waiting for the description of its copy.
     #[schemars(with = "Option<crate::schema::Time>")]
     pub deadline: Option<Timestamp>,
     /// How long the last pass took to list and compare both ends, if the source is large.
     pub comparing_seconds: Option<u64>,
-    /// The result message of a cutover that has switched the source. It is kept here until the new source has been
-    /// scanned.
+    /// The result message, while a cutover waits for the scan of its new source, or a sync for the description of its
+    /// copy.
     pub result: Option<String>,
     /// For an undo: text that is added to the result message. It names changes that were not copied back or could not
     /// be counted, and says what happens to the mirror and the version that the dataset stops using.
