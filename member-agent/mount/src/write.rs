@@ -25,6 +25,9 @@
 //! that a dataset cannot hold are rejected at creation, not at the next scan. Deliberately absent: hard links, special
 //! files, extended attributes, cross-machine locks, and takeover of open files. Handles die with the process; its
 //! successor keeps the mount, and programs must reopen their files.
+//!
+//! This process resolves names in the sources itself, so it receives their credentials over the agent's socket. Local
+//! directories get no kernel passthrough, because its effect has not been measured.
 
 pub mod backend;
 mod backing;

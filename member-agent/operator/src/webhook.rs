@@ -6,6 +6,8 @@
 //!
 //! Invariants: no pod is ever rejected, and the webhook fails open; no API server calls are made while handling a
 //! review.
+//!
+//! It listens with `axum-server`, because the hub's listener asks for client certificates, which API servers lack.
 
 pub mod affinity;
 mod certificate;

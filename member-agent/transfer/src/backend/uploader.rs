@@ -1,4 +1,7 @@
 //! Writes one file of any size outside a copy: in one request if it fits into a part, and otherwise in parts.
+//!
+//! It does not resume. It is separate from `copy/write/parts.rs` because its callers (mounts, the write API and kept
+//! versions) have no journal, leases or flow control.
 
 use std::sync::Arc;
 

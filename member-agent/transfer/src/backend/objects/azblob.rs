@@ -4,6 +4,9 @@
 //! is written. An upload here therefore begins with a marker block of one byte that is never committed: as long as the
 //! marker exists, so do the other blocks. A block's id consists of its number and its MD5, so a block list can commit
 //! only the intended bytes.
+//!
+//! All requests go to the Blob endpoint, which also serves hierarchical namespaces. Server-side copies use Copy Blob,
+//! which accepts any size and every kind of credential. Put Block From URL would need a token for the source.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! The requests of Google Cloud Storage: the JSON API, and the XML API for multipart uploads.
+//! The requests of Google Cloud Storage: the JSON API, and the XML API for multipart uploads, because only that API
+//! accepts parts in parallel.
 //!
 //! The version is the object's generation, because the two APIs' ETags differ. Content writes change the generation;
 //! later metadata updates do not.
