@@ -3,6 +3,25 @@
 //!
 //! One contract suite (`tests/contract.rs`) covers every implementation. Paths are relative to the backend's root;
 //! entries never carry digests; a [`Tag`] identifies one version of a file, so versions are never mixed.
+//!
+//! A new backend implements one of these:
+//!
+//! - A source: `Source` in `readonly.rs`. Construct it in `open_reader`, and have `open` refuse it as read-only.
+//! - An object store: a `Dialect` in `objects/dialects.rs` and, unless it has the calls of S3, a `Service`. If it
+//!   differs in a new way, add a field to `Dialect`, instead of comparing schemes or reusing a field that happens to
+//!   fit.
+//! - Any other Storage: both traits. If it stages new copies, construct it in `open_target` and `open_in_place` too.
+//!
+//! Every backend follows these rules:
+//!
+//! - Opening makes no request, and the backend itself reads no credential from the agent's files or variables.
+//! - A listing goes through `Selector`. A missing root is `NotFound`, never an empty tree, because a sync would
+//!   conclude that the files were deleted.
+//! - Every request has a deadline, and is wrapped in `retried`. A failure that may be temporary is `Unreachable`.
+//! - Another process can continue or abort an upload by its id. Parts that must arrive in order need
+//!   `PartLimits::in_order`.
+//! - State that outlives the backend, such as a connection pool, belongs in `TransferContext`, not in a static.
+//! - Callers ask for a capability, not for the backend's type. The exception is the S3 calls in `objects/live.rs`.
 
 pub mod advice;
 mod attributes;

@@ -8,6 +8,17 @@
 //!
 //! The `reqsign` crates sign requests and make most exchanges. Their chains skip providers that fail, and their cache
 //! renews a short-lived token at every request, so the order and the cache are kept here.
+//!
+//! To add a cloud that signs requests in its own way, follow `alibaba.rs`:
+//!
+//! 1. Add a variant of `Cloud`, a module with a function `resolve`, and a variant of `Protocol` in `signer.rs`. Without
+//!    its arm in `Protocol::sign`, every credential is refused.
+//! 2. Wrap each exchange for a temporary credential in a `Provider` (`cache.rs`), which renews it.
+//! 3. List the cloud's credential files, and the variables that name them, in `files.rs`. Otherwise a `file://` dataset
+//!    can read or replace them.
+//! 4. Add a new address of a metadata service to `is_metadata` in `host.rs`, and to `access/metadata_services.rs`.
+//!    Otherwise users can name it as an endpoint.
+//! 5. Test each source of credentials in `tests/stores/credentials.rs`.
 
 mod alibaba;
 mod aws;
