@@ -1,4 +1,4 @@
-//! ① The table of kinds. To add one, see `docs/extending/add-a-kind.md`.
+//! ① The table of kinds. To add one, see `docs/extending.md`.
 
 pub mod core;
 mod data;

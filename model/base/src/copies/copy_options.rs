@@ -2,7 +2,7 @@
 //!
 //! A DataMigrate's spec, a pass and the engine's job each carry one [`CopyOptions`] whole, so a new option is declared
 //! only here. Code that must decide about every option destructures the struct without `..`, and so stops compiling
-//! when an option is added. `docs/extending/add-an-option.md` lists those places.
+//! when an option is added.
 //!
 //! Invariant: an option's default is the behaviour without it, and is not serialized.
 

@@ -1,7 +1,7 @@
 //! The table of storage backends: one row for each URI scheme, with its options and capabilities.
 //!
 //! Admission, the transfer crate, feature negotiation, error messages and help texts all read it. See
-//! `docs/extending/add-a-backend.md`.
+//! `docs/extending.md`.
 
 mod capabilities;
 pub mod hf;
