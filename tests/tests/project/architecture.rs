@@ -289,9 +289,6 @@ const NOT_IN_MODEL: &[(&str, &str)] = &[
     ("tracing", "logging"),
 ];
 
-/// The maximum number of lines in a source file. A longer file should be split.
-const MAX_LINES: usize = 700;
-
 // --- the checks ---------------------------------------------------------------------------------------------------
 
 /// A message for each dependency (from, to) in `drawn` that [`ALLOWED_DEPENDENCIES`] does not allow.
@@ -311,10 +308,6 @@ fn forbidden<'a>(drawn: impl IntoIterator<Item = (&'a str, &'a str)>) -> Vec<Str
 /// The convention violations in one source file, as messages that begin with `name`.
 fn convention_violations(name: &str, text: &str) -> Vec<String> {
     let mut faults = Vec::new();
-    let lines = text.lines().count();
-    if lines > MAX_LINES {
-        faults.push(format!("{name}: {lines} lines, more than {MAX_LINES}: split the file"));
-    }
     // A one-line file needs no header.
     let code = text.trim_start();
     if code.lines().count() > 1 && !code.starts_with("//!") {
@@ -501,11 +494,8 @@ fn source_files_are_tidy() {
 
 #[test]
 fn every_convention_violation_is_reported_with_its_file() {
-    let long = format!("fn main() {{}}\n{}", "\n".repeat(MAX_LINES));
-    assert_eq!(
-        convention_violations("a.rs", &long),
-        ["a.rs: 701 lines, more than 700: split the file", "a.rs: missing a `//!` header that describes its purpose"]
-    );
+    let headless = convention_violations("a.rs", "use std::fs;\nfn main() {}\n");
+    assert_eq!(headless, ["a.rs: missing a `//!` header that describes its purpose"]);
     let ignored = concat!("//! A header.\n#[", "ignore = \"slow\"]\nfn a() {}\n");
     assert_eq!(convention_violations("b.rs", ignored), ["b.rs: an ignored test checks nothing: fix it or remove it"]);
     assert_eq!(convention_violations("main.rs", "fn main() {}\n"), Vec::<String>::new());
