@@ -3,9 +3,11 @@
 use std::convert::Infallible;
 use std::ffi::OsString;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener};
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use clap::{Arg, ArgAction, Args, Command};
+use fluvial_kinds::display::{parse_bytes, parse_duration};
 use kube::Client;
 
 /// Returns the program's arguments, adjusted so that `fluvial query` accepts SQL that begins with a `--` comment.
@@ -70,47 +72,25 @@ pub fn accept_namespaces(command: Command) -> Command {
     command.args(missing_options.into_iter().map(|option| option.hide(true)))
 }
 
-/// Parses a duration such as `90`, `90s`, `15m` or `1h` into seconds.
-pub(crate) fn seconds(text: &str) -> Result<u64, String> {
-    let units = [("s", 1), ("m", 60), ("h", 3600), ("d", 86_400)];
-    let unit = units.iter().find_map(|(unit, factor)| Some((text.strip_suffix(unit)?, *factor)));
-    let (number, factor) = unit.unwrap_or((text, 1));
-    let invalid =
-        || format!("invalid duration \"{text}\": write a number of at least 1 followed by s, m, h or d, such as 15m");
-    number.parse::<u64>().ok().filter(|n| *n > 0).and_then(|n| n.checked_mul(factor)).ok_or_else(invalid)
-}
-
-/// Parses a duration like [`seconds`], and refuses one of more than a hundred years.
+/// Parses a duration such as `90s`, `1h30m` or `2w`. A bare number means seconds.
 pub fn duration(text: &str) -> Result<Duration, String> {
     // The limit of a hundred years ensures that adding the duration to the current time cannot overflow.
-    const MAX_SECONDS: u64 = 100 * 365 * 86_400;
-    let seconds = seconds(text)?;
-    if seconds > MAX_SECONDS {
-        Err(format!("\"{text}\" is too long: at most {MAX_SECONDS}s"))
-    } else {
-        Ok(Duration::from_secs(seconds))
-    }
+    const ALLOWED: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_secs(36_500 * 86_400);
+    let parsed = text.parse().ok().map(Duration::from_secs).or_else(|| Some(parse_duration(text)?.unsigned_abs()));
+    let invalid = || format!("invalid duration \"{text}\": write 1s to 36500d, such as 90s, 15m, 1h30m or 2w");
+    parsed.filter(|duration| ALLOWED.contains(duration)).ok_or_else(invalid)
 }
 
-/// Parses a positive size such as `1048576`, `512Mi`, `20Gi` or `5G` into bytes.
+/// Parses a [`duration`] into whole seconds.
+pub(crate) fn seconds(text: &str) -> Result<u64, String> {
+    duration(text).map(|duration| duration.as_secs())
+}
+
+/// Parses a positive size into bytes.
 pub fn bytes(text: &str) -> Result<u64, String> {
-    let units = [
-        ("Ki", 1 << 10),
-        ("Mi", 1 << 20),
-        ("Gi", 1 << 30),
-        ("Ti", 1 << 40),
-        ("Pi", 1 << 50),
-        ("k", 1_000),
-        ("M", 1_000_000),
-        ("G", 1_000_000_000),
-        ("T", 1_000_000_000_000),
-        ("P", 1_000_000_000_000_000),
-    ];
-    let unit = units.iter().find_map(|(unit, factor)| Some((text.strip_suffix(unit)?, *factor)));
-    let (number, factor) = unit.unwrap_or((text, 1_u64));
     let invalid =
-        || format!("invalid size \"{text}\": write a whole number of bytes with Ki, Mi, Gi, k, M or G, such as 20Gi");
-    number.parse::<u64>().ok().filter(|n| *n > 0).and_then(|n| n.checked_mul(factor)).ok_or_else(invalid)
+        || format!("invalid size \"{text}\": write a positive number of bytes, such as 512Mi, 1.5TiB or 500G");
+    parse_bytes(text).filter(|bytes| *bytes > 0).ok_or_else(invalid)
 }
 
 /// Extracts the join token from `text`, which is the token alone or the whole command that `fluvial token create`
@@ -164,21 +144,29 @@ mod tests {
 
     #[test]
     fn durations_are_read_with_their_unit() {
-        for (text, expected) in [("90", 90), ("90s", 90), ("15m", 900), ("2h", 7200), ("1d", 86_400)] {
+        for (text, expected) in
+            [("90", 90), ("90s", 90), ("15m", 900), ("1h30m", 5400), ("1.5h", 5400), ("1d", 86_400), ("2w", 1_209_600)]
+        {
             assert_eq!(seconds(text), Ok(expected));
         }
-        for text in ["", "m", "-1m", "0", "1.5h", "1w", "99999999999999999999h"] {
+        for text in ["", "m", "-1m", "0", "0s", "5ms", "1 month", "36501d", "999999999d", "99999999999999999999h"] {
             assert!(seconds(text).is_err(), "{text}");
         }
-        assert!(duration("999999999d").is_err());
     }
 
     #[test]
     fn sizes_are_read_with_their_unit() {
-        for (text, expected) in [("7", 7), ("512Mi", 512 << 20), ("20Gi", 20 << 30), ("5G", 5_000_000_000)] {
+        for (text, expected) in [
+            ("7", 7),
+            ("512Mi", 512 << 20),
+            ("20GiB", 20 << 30),
+            ("1.5 Ti", 3 << 39),
+            ("5G", 5_000_000_000),
+            ("2kB", 2000),
+        ] {
             assert_eq!(bytes(text), Ok(expected));
         }
-        for text in ["", "0", "Gi", "1.5Gi", "-1", "99999999Pi"] {
+        for text in ["", "0", "Gi", "-1", "1,5Gi", "10Mbit", "99999999Pi"] {
             assert!(bytes(text).is_err(), "{text}");
         }
     }

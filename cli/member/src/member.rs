@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, bail};
 use clap::{Args, Subcommand};
-use fluvial_client::args::duration;
+use fluvial_client::args::{bytes, duration};
 use fluvial_client::output;
 use fluvial_client::signals::shutdown_signal;
 use fluvial_member_agent::machine::platform::host::TierConfig;
@@ -26,7 +26,6 @@ use fluvial_member_agent::{Agent, AgentConfig, JoinConfig, MemoryLimit, UplinkSt
 use futures::future::LocalBoxFuture;
 use secrecy::SecretString;
 
-use self::parse::bytes;
 pub(super) use self::parse::{label, tier};
 use super::kubernetes;
 use crate::engines::EngineOptions;
@@ -74,7 +73,7 @@ pub enum Command {
         #[arg(long, value_name = "DURATION", value_parser = duration, default_value = "7d")]
         check_cache_every: Duration,
         /// Disk space for the pending uploads of each writable mount, such as 50Gi.
-        #[arg(long, value_name = "BYTES", value_parser = amount, default_value = "10Gi")]
+        #[arg(long, value_name = "BYTES", value_parser = bytes, default_value = "10Gi")]
         staging: u64,
         /// The agent's memory limit, at least 192Mi. It excludes mount processes, and a backup repository's index and key.
         #[arg(long, value_name = "BYTES", value_parser = memory, default_value = "640Mi")]
@@ -158,13 +157,9 @@ pub(super) fn hub_address(text: &str) -> Result<String, String> {
     fluvial_member_agent::network::connect::address(text).map_err(|error| error.to_string())
 }
 
-fn amount(text: &str) -> Result<u64, String> {
-    bytes(text).ok_or_else(|| format!("\"{text}\" is not a valid number of bytes: write 1048576, 512Mi or 20Gi"))
-}
-
 pub(super) fn memory(text: &str) -> Result<MemoryLimit, String> {
-    let bytes = amount(text)?;
-    MemoryLimit::new(bytes).ok_or_else(|| format!("memory limit \"{text}\" is too low: an agent needs at least 192Mi"))
+    MemoryLimit::new(bytes(text)?)
+        .ok_or_else(|| format!("memory limit \"{text}\" is too low: an agent needs at least 192Mi"))
 }
 
 /// Resolves a user name or id to its uid and gid.
@@ -331,6 +326,7 @@ mod tests {
         };
         assert_eq!(tier("SSD=/cache"), Ok(expected("SSD", "/cache", None)));
         assert_eq!(tier("MEM=/dev/shm/f:512Mi"), Ok(expected("MEM", "/dev/shm/f", Some(512 << 20))));
+        assert_eq!(tier("HDD=d:500G"), Ok(expected("HDD", "d", Some(500_000_000_000))));
         assert_eq!(tier("HDD=d:1"), Ok(expected("HDD", "d", Some(1))));
         let marked =
             TierConfig { watermarks: Watermarks { high: 80, low: 60 }, ..expected("SSD", "/c", Some(1 << 30)) };
@@ -338,7 +334,7 @@ mod tests {
         for bad in ["SSD=/c:1Gi:60-80", "SSD=/c:1Gi:80-", "SSD=/c:1Gi:101-60", "SSD=/c:1Gi:80-0"] {
             assert!(tier(bad).unwrap_err().contains("its watermarks"), "{bad}");
         }
-        for bad in ["", "SSD", "TAPE=/t", "SSD=", "SSD=:1", "SSD=/c:", "SSD=/c:0", "SSD=/c:1.5Gi", "SSD=/c:99999999Ti"]
+        for bad in ["", "SSD", "TAPE=/t", "SSD=", "SSD=:1", "SSD=/c:", "SSD=/c:0", "SSD=/c:1,5Gi", "SSD=/c:99999999Ti"]
         {
             assert!(tier(bad).unwrap_err().starts_with(&format!("\"{bad}\" is not a valid tier")), "{bad}");
         }

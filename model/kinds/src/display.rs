@@ -1,4 +1,5 @@
-//! Sizes, times and amounts, as commands and statuses show them. The web page writes them in the same way.
+//! Sizes, times and amounts, as people write them and as commands and statuses show them. The web page shows them in
+//! the same way.
 
 use std::time::Duration;
 
@@ -100,6 +101,12 @@ pub fn ago(then: Timestamp, now: Timestamp) -> String {
 pub fn parse_duration(text: &str) -> Option<jiff::SignedDuration> {
     let span: jiff::Span = text.trim().parse().ok()?;
     span.to_duration(jiff::SpanRelativeTo::days_are_24_hours()).ok().filter(jiff::SignedDuration::is_positive)
+}
+
+/// Reads a size such as `1048576`, `500G`, `1.5Ti` or `20GiB`. A unit with an `i` is a power of 1,024.
+pub fn parse_bytes(text: &str) -> Option<u64> {
+    // A size that is too large saturates.
+    text.trim().parse().ok().map(|bytesize::ByteSize(bytes)| bytes).filter(|bytes| *bytes < u64::MAX)
 }
 
 /// Formats an amount of money with two decimals, or with more if a small amount needs them to show two significant

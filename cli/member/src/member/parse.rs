@@ -1,6 +1,7 @@
-//! Parses cache tiers, sizes, addresses and labels on the command line.
+//! Parses cache tiers, addresses and labels on the command line.
 
 use anyhow::Result;
+use fluvial_client::args::bytes;
 use fluvial_member_agent::machine::platform::host::{TierConfig, Watermarks};
 use fluvial_member_agent::network::connect;
 
@@ -30,7 +31,7 @@ pub(crate) fn tier(text: &str) -> Result<TierConfig, String> {
         };
     let (dir, quota_bytes) = match rest.rsplit_once(':') {
         Some((dir, size)) => {
-            (dir, Some(bytes(size).ok_or_else(|| invalid_tier("the size is not a valid number of bytes"))?))
+            (dir, Some(bytes(size).map_err(|_| invalid_tier("the size is not a valid number of bytes"))?))
         }
         None => (rest, None),
     };
@@ -38,14 +39,6 @@ pub(crate) fn tier(text: &str) -> Result<TierConfig, String> {
         return Err(invalid_tier("no folder specified"));
     }
     Ok(TierConfig { medium: medium.to_owned(), dir: dir.into(), quota_bytes, watermarks })
-}
-
-/// Parses a positive size such as `1048576`, `512Mi` or `20Gi` into bytes.
-pub(super) fn bytes(text: &str) -> Option<u64> {
-    let units = [("Ki", 10), ("Mi", 20), ("Gi", 30), ("Ti", 40)];
-    let unit = units.iter().find_map(|(unit, shift)| Some((text.strip_suffix(unit)?, *shift)));
-    let (number, shift) = unit.unwrap_or((text, 0));
-    number.parse::<u64>().ok().filter(|n| *n > 0)?.checked_mul(1 << shift)
 }
 
 /// Parses `HOST:PORT`. The chart passes an empty text if the agent has no public address.

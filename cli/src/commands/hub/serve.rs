@@ -74,7 +74,7 @@ fn relay_limit(text: &str) -> Result<RelayLimit, String> {
         // YAML reads an unquoted `off` as false.
         "off" | "false" => Ok(RelayLimit::Off),
         "unlimited" => Ok(RelayLimit::Unlimited),
-        _ => match bytes(text.trim_end_matches("/s").trim_end_matches('B')) {
+        _ => match bytes(text.trim_end_matches("/s")) {
             Ok(limit) if limit >= 1 << 20 => Ok(RelayLimit::BytesPerSecond(limit)),
             _ => Err(format!("\"{text}\" must be off, unlimited, or at least 1Mi bytes per second, such as 100Mi")),
         },

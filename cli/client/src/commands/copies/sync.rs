@@ -56,20 +56,14 @@ fn source(text: &str) -> Result<String, String> {
 /// means KiB, and `off` returns 0.
 fn rate(text: &str) -> Result<u64, String> {
     let lower = text.trim().to_ascii_lowercase();
-    let (number, unit) = lower.split_at(lower.find(|c: char| c.is_ascii_alphabetic()).unwrap_or(lower.len()));
-    let power = match unit.trim_end_matches("/s") {
-        "off" if number.is_empty() => return Ok(0),
-        "b" => Some(0),
-        "" | "k" | "kb" | "ki" | "kib" => Some(1),
-        "m" | "mb" | "mi" | "mib" => Some(2),
-        "g" | "gb" | "gi" | "gib" => Some(3),
-        _ => None,
+    let size = match lower.trim_end_matches("/s") {
+        "off" => return Ok(0),
+        number if number.ends_with(|c: char| c.is_ascii_digit()) => format!("{number}ki"),
+        size if size.contains(['k', 'm', 'g', 't']) => format!("{}i", size.trim_end_matches(['i', 'b'])),
+        size => size.to_owned(),
     };
-    match (number.trim().parse::<f64>(), power) {
-        #[allow(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "the conversion saturates")]
-        (Ok(number), Some(power)) if number >= 0.0 => Ok((number * 1024_f64.powi(power)).ceil() as u64),
-        _ => Err("write bytes per second with B, K, M or G, such as 1.5M; for times of day, use a Link".to_owned()),
-    }
+    let invalid = "write bytes per second with B, K, M or G, such as 1.5M; for times of day, use a Link";
+    fluvial_kinds::display::parse_bytes(&size).ok_or_else(|| invalid.to_owned())
 }
 
 #[derive(Debug, Args)]

@@ -76,10 +76,7 @@ pub struct Retention {
 impl Retention {
     /// Parses `keepWithin`; `None` unless it is a positive duration.
     pub fn within(&self) -> Option<SignedDuration> {
-        let text = self.keep_within.trim();
-        let days = |text: &str| text.strip_suffix('d')?.parse::<i64>().ok()?.checked_mul(86_400);
-        let time = days(text).map(SignedDuration::from_secs).or_else(|| text.parse().ok())?;
-        (time > SignedDuration::ZERO).then_some(time)
+        crate::display::parse_duration(&self.keep_within)
     }
 }
 

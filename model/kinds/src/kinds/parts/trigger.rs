@@ -150,7 +150,7 @@ impl Times {
     fn parse(schedule: &str) -> Result<Self, String> {
         let schedule = schedule.trim();
         if let Some(interval) = schedule.strip_prefix("@every") {
-            let seconds = interval.trim().parse::<SignedDuration>().ok().map(|interval| interval.as_secs());
+            let seconds = crate::display::parse_duration(interval).map(|interval| interval.as_secs());
             let every = seconds.filter(|seconds| *seconds > 0).map(Self::Every);
             return every.ok_or_else(|| "@every needs a duration of at least 1s, such as 1h30m".to_owned());
         }
@@ -317,6 +317,7 @@ mod tests {
             ("0/15 * * * *", ["01T00:15", "01T00:30"]),
             ("5/20 8 * * *", ["01T08:05", "01T08:25"]),
             ("@every 1h30m", ["01T01:30", "01T03:00"]),
+            ("@every 1d", ["02T00:00", "03T00:00"]),
             ("@midnight", ["02T00:00", "03T00:00"]),
         ] {
             assert_eq!(times(schedule, "", "2026-01-01T00:01:00Z", 2), expected.map(|at| format!("2026-01-{at}:00Z")));
