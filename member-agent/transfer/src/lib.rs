@@ -22,6 +22,7 @@ pub mod ranges;
 pub mod records;
 pub mod remove;
 pub mod scan;
+mod xml;
 
 pub use access::context::TransferContext;
 pub use access::environment::Environment;

@@ -255,8 +255,9 @@ fn refusal(server: &str, status: StatusCode, body: &[u8]) -> Failure {
     let text = String::from_utf8_lossy(body);
     // The code is in one of three JSON fields or in XML. It is dropped unless it looks like an identifier.
     let code = [&json["error"], &json["error"]["status"], &json["Code"]].into_iter().find_map(Value::as_str);
+    let xml_code = crate::xml::element(&text, "Code");
     let code = code
-        .or_else(|| text.split_once("<Code>")?.1.split('<').next())
+        .or(xml_code.as_deref())
         .filter(|code| code.len() <= 64 && code.bytes().all(|byte| byte.is_ascii_alphabetic() || b"._".contains(&byte)))
         .unwrap_or_default();
     // Microsoft Entra ID also numbers its errors.

@@ -27,12 +27,12 @@ use super::client::{Client, Request, encoded_path};
 use super::dialects::AZURE;
 use super::service::Service;
 use super::types::{Created, Object, Page, has_retrieval_fee, is_archive, nanoseconds, unquoted};
-use crate::TransferError;
 use crate::backend::attributes::Attributes;
 use crate::backend::key_ranges::{self, KeyRange};
 use crate::backend::transport::exchange::Reply;
 use crate::backend::transport::http::{COMPLETE_LIMIT, FIRST_PAUSE, MAX_PAUSE};
 use crate::backend::types::{if_possible, if_present};
+use crate::{TransferError, xml};
 
 /// The metadata key that is `true` on an empty blob that stands for a directory.
 const IS_FOLDER: &str = "hdi_isfolder";
@@ -207,13 +207,14 @@ impl Azure {
         request.document(list).waiting(COMPLETE_LIMIT)
     }
 
-    /// Whether the XML list of a blob's uncommitted blocks contains `text`. Assumes that it does if the list is denied
-    /// or not implemented.
-    async fn has_uncommitted(&self, key: &str, text: &str) -> Result<bool, TransferError> {
+    /// Whether a blob has the uncommitted block `id`, or any such block if `id` is `None`. Assumes that it does if the
+    /// list is denied or not implemented.
+    async fn has_uncommitted(&self, key: &str, id: Option<&str>) -> Result<bool, TransferError> {
         let request = self.request("list parts", Method::GET, key).flag("comp=blocklist&blocklisttype=uncommitted");
         match if_present(request.send().await) {
             Err(TransferError::Denied { .. } | TransferError::Server { status: 501, .. }) => Ok(true),
-            listed => Ok(listed?.is_some_and(|reply| reply.text().contains(text))),
+            listed => Ok(listed?
+                .is_some_and(|reply| xml::elements(&reply.text(), "Name").any(|name| id.is_none_or(|id| id == name)))),
         }
     }
 
@@ -365,7 +366,7 @@ impl Service for Azure {
 
     async fn has_upload(&self, key: &str, upload: &str) -> Result<bool, TransferError> {
         let Ok(Upload { marker, .. }) = serde_json::from_str(upload) else { return Ok(false) };
-        self.has_uncommitted(key, &marker).await
+        self.has_uncommitted(key, Some(&marker)).await
     }
 
     /// Stages a block. Its id is its number and a prefix of its MD5, so a block list can commit only the intended
@@ -388,7 +389,7 @@ impl Service for Azure {
     /// real blob exists, the blocks are left to expire. The conditions on the requests protect a blob that somebody
     /// writes meanwhile.
     async fn abort(&self, key: &str, _: &str) -> Result<(), TransferError> {
-        if self.has_uncommitted(key, "<Block>").await? && if_possible(self.stat(key).await)?.is_none() {
+        if self.has_uncommitted(key, None).await? && if_possible(self.stat(key).await)?.is_none() {
             let empty = self.block_list("give up", key, &[]).header(format!("x-ms-meta-{}", AZURE.kind), ABORTED);
             match empty.encrypted().header("if-none-match", "*").send().await {
                 Ok(_) | Err(TransferError::Changed { .. } | TransferError::Server { status: 409, .. }) => {}

@@ -27,8 +27,9 @@ use crate::backend::advice::UNPACKED;
 use crate::backend::attributes::{AttributeSupport, Attributes};
 use crate::backend::checksum_probe::ChecksumProbes;
 use crate::backend::download::Download;
-use crate::backend::transport::exchange::{Connection, Expected, MAX_BUFFERED, Reply, element, is_too_long};
+use crate::backend::transport::exchange::{Connection, Expected, MAX_BUFFERED, Reply, is_too_long};
 use crate::backend::transport::http::{DOT_SEGMENT, REQUEST_LIMIT, body_limit, has_dot_segment, retried};
+use crate::xml::element;
 
 /// How often one attempt may change its route: once for the region, and once for the addressing style.
 const MAX_CORRECTIONS: u32 = 2;
@@ -598,7 +599,7 @@ impl<'a> Request<'a> {
 fn is_finished(xml: &str, dialect: &Dialect) -> bool {
     element(xml, "ETag").is_some_and(|etag| !etag.is_empty())
         || (element(xml, "Code").is_none()
-            && (!dialect.has_partial_results || xml.contains("</CompleteMultipartUploadResult>")))
+            && (!dialect.has_partial_results || element(xml, "CompleteMultipartUploadResult").is_some()))
 }
 
 /// Whether GCS says that it has decompressed the object.

@@ -129,7 +129,7 @@ pub(super) struct S3Api {
     pub(super) crc_header: &'static str,
     /// Parses the value of `crc_header`.
     pub(super) parse_crc: fn(&str) -> Option<u64>,
-    /// The query that reads the bucket's object lock, and the text in the answer that shows that the lock is on.
+    /// The query that reads the bucket's object lock, and the element of the answer that shows that the lock is on.
     pub(super) lock: (&'static str, &'static str),
     /// The largest object that one request copies.
     pub(super) max_copy_bytes: u64,
@@ -202,7 +202,7 @@ pub(super) static S3: Dialect = Dialect {
         has_md5_etags: true,
         crc_header: CRC_HEADER,
         parse_crc,
-        lock: ("object-lock", ">Enabled<"),
+        lock: ("object-lock", "ObjectLockEnabled"),
         max_copy_bytes: MAX_SERVER_SIDE_COPY_BYTES,
         copy_source_prefix: "",
         copies_attributes: true,
@@ -258,7 +258,7 @@ pub(super) static OSS: Dialect = Dialect {
         has_md5_etags: false,
         crc_header: "x-oss-hash-crc64ecma",
         parse_crc: |text| text.parse().ok(),
-        lock: ("worm", "<WormId>"),
+        lock: ("worm", "WormId"),
         max_copy_bytes: MAX_COPY_WITHOUT_PARTS,
         copy_source_prefix: "/",
         copies_attributes: false,

@@ -12,7 +12,8 @@ use crate::backend::advice::{
     ARCHIVED, ARCHIVED_CODE, ARCHIVED_TARGET, CLOCK, CUSTOM_DOMAIN, CUSTOMER_KEY, KMS, LOCKED, NETWORK_RULES,
     NO_ENCRYPTION, POLICY, REGION, REPLACING, STORAGE_CLASS, USER_PROJECT, VIRTUAL_HOST,
 };
-use crate::backend::transport::exchange::{Reply, element};
+use crate::backend::transport::exchange::Reply;
+use crate::xml::element;
 
 const CREDENTIALS: &[&str] = &[
     "AuthenticationFailed",
@@ -94,9 +95,10 @@ impl Failed<'_> {
     pub(super) fn with(&self, reply: &Reply) -> TransferError {
         let text = reply.text();
         let json = serde_json::from_slice::<Value>(&reply.body).unwrap_or_default();
-        let code = json["error"]["errors"][0]["reason"].as_str().or_else(|| element(&text, "Code"));
+        let [xml_code, xml_message] = ["Code", "Message"].map(|name| element(&text, name));
+        let code = json["error"]["errors"][0]["reason"].as_str().or(xml_code.as_deref());
         let code = code.or_else(|| reply.header("x-ms-error-code")).unwrap_or_default();
-        let message = json["error"]["message"].as_str().or_else(|| element(&text, "Message")).unwrap_or_default();
+        let message = json["error"]["message"].as_str().or(xml_message.as_deref()).unwrap_or_default();
         self.classify(reply.status.as_u16(), &code[..code.floor_char_boundary(100)], message)
     }
 

@@ -9,10 +9,11 @@ use super::client::{Client, Request};
 use super::types::Created;
 use crate::TransferError;
 use crate::backend::attributes::Attributes;
-use crate::backend::transport::exchange::{Reply, unescaped};
+use crate::backend::transport::exchange::Reply;
 use crate::backend::transport::http::COMPLETE_LIMIT;
 use crate::backend::types::if_present;
 use crate::backend::uploads::{UNRECORDED_COPY, UNRECORDED_UPLOAD};
+use crate::xml::element;
 
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
@@ -42,7 +43,7 @@ pub(super) async fn begin(
             .crc_header("x-amz-checksum-type", "FULL_OBJECT");
     }
     let creation = request.create(attributes).await?;
-    let upload_id = unescaped(&creation.reply.text(), "UploadId").filter(|id| !id.is_empty());
+    let upload_id = element(&creation.reply.text(), "UploadId").map(String::from).filter(|id| !id.is_empty());
     let upload_id = upload_id.ok_or_else(|| client.server_error("write", key, 200, "with no upload id"))?;
     if creation.may_be_repeated {
         abort_unrecorded(client, key, UNRECORDED_UPLOAD, Some(&upload_id)).await?;
@@ -159,7 +160,8 @@ async fn abort_unrecorded(
         let ids = listing.upload.iter().filter(|upload| upload.key == key).map(|upload| upload.upload_id.as_str());
         for id in ids.filter(|id| !id.is_empty() && Some(*id) != keep).collect::<Vec<_>>() {
             let should_abort = placeholder == UNRECORDED_COPY
-                || if_present(list_parts(client, key, id).await)?.is_some_and(|parts| !parts.text().contains("<Part>"));
+                || if_present(list_parts(client, key, id).await)?
+                    .is_some_and(|parts| element(&parts.text(), "Part").is_none());
             if should_abort {
                 abort_upload(client, key, id).await?;
             }

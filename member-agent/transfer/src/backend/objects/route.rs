@@ -5,7 +5,8 @@ use url::{Position, Url};
 use super::dialects::Addressing;
 use super::errors::{INVALID_REGION, PATH_STYLE};
 use crate::access::credentials::{Account, s3_endpoints};
-use crate::backend::transport::exchange::{Reply, element};
+use crate::backend::transport::exchange::Reply;
+use crate::xml::element;
 
 pub(super) struct Route {
     pub(super) account: Account,
@@ -40,17 +41,17 @@ impl Route {
     /// host for a region.
     pub(super) fn corrected(&self, bucket: &str, reply: &Reply) -> Option<Self> {
         let text = reply.text();
+        let [code, region] = ["Code", "Region"].map(|name| element(&text, name));
         let current_region = self.account.region.as_deref()?;
         let mut account = self.account.clone();
-        if !self.is_virtual && element(&text, "Code").is_some_and(|code| PATH_STYLE.contains(&code)) {
+        if !self.is_virtual && code.as_deref().is_some_and(|code| PATH_STYLE.contains(&code)) {
             let is_virtual = true;
             return Self::new(account, Addressing::ByS3Options, bucket, is_virtual).filter(|route| route.is_virtual);
         }
         // Cloudflare R2 rejects a region without naming the right one. Behind a proxy or another host name, only this
         // error code shows that the store is R2.
-        let r2_region = || (element(&text, "Code") == Some(INVALID_REGION)).then_some(s3_endpoints::R2_REGION);
-        let requested_region =
-            reply.header("x-amz-bucket-region").or_else(|| element(&text, "Region")).or_else(r2_region)?;
+        let r2_region = || (code.as_deref() == Some(INVALID_REGION)).then_some(s3_endpoints::R2_REGION);
+        let requested_region = reply.header("x-amz-bucket-region").or(region.as_deref()).or_else(r2_region)?;
         // The region may become part of a host name, so it is checked.
         let is_dns_label = (1..64).contains(&requested_region.len())
             && requested_region.chars().all(|c| c.is_ascii_alphanumeric() || c == '-');

@@ -23,10 +23,10 @@ use super::dialects::S3_NAMESPACE;
 use super::multipart;
 use super::service::Service;
 use super::types::{Created, Object, Page};
-use crate::TransferError;
 use crate::backend::attributes::Attributes;
 use crate::backend::key_ranges::{self, KeyRange};
 use crate::backend::types::{if_possible, if_present};
+use crate::{TransferError, xml};
 
 /// The size of the smallest object that S3 Intelligent-Tiering can archive.
 const MIN_TIERED_BYTES: u64 = 128_000;
@@ -67,20 +67,21 @@ impl S3 {
         Ok(Object { may_have_tags: !has_tag_count, ..object(&self.client, key, &reply) })
     }
 
-    /// Counts how often `text` occurs in the bucket configuration that `query` requests; 0 if it is not set. Returns
-    /// `None` if the request fails, or if the store answers with something else.
-    async fn count_in(&self, query: &str, text: &str) -> Option<u64> {
+    /// Counts the elements called `name` in the bucket configuration that `query` requests, except those that switch a
+    /// setting off. Returns `None` if the request fails, or if the store answers with something else.
+    async fn count_in(&self, query: &str, name: &str) -> Option<u64> {
         let reply = if_present(self.client.request("read settings", Method::GET, "").flag(query).send().await).ok()?;
         let Some(reply) = reply else { return Some(0) };
-        let xml = reply.text();
-        (xml.contains("Configuration") && !xml.contains("<ListBucketResult")).then(|| xml.matches(text).count() as u64)
+        let text = reply.text();
+        let settings = xml::elements(&text, name).filter(|content| !matches!(content.trim(), "" | "Disabled" | "Off"));
+        xml::root(&text)?.contains("Configuration").then(|| settings.count() as u64)
     }
 
     /// Whether Intelligent-Tiering may have archived an object: it is large and old enough, and the bucket has archive
     /// tiers.
     async fn may_be_tiered(&self, listed: &Object) -> bool {
         let age = Timestamp::now().as_nanosecond() - i128::from(listed.modified_ns);
-        let ask = || async { self.count_in("intelligent-tiering", "ARCHIVE_ACCESS").await > Some(0) };
+        let ask = || async { self.count_in("intelligent-tiering", "AccessTier").await > Some(0) };
         listed.size >= MIN_TIERED_BYTES
             && age >= MIN_TIERED_AGE.as_nanos()
             && *self.has_archive_tiers.get_or_init(ask).await
@@ -153,11 +154,11 @@ impl Service for S3 {
 
     async fn settings(&self) -> BucketSettings {
         let (lock, sign) = self.client.dialect.s3_api().lock;
-        // `ed</Status>` matches both `Enabled` and `Suspended`. There is no status if versioning was never on.
+        // A bucket whose status is `Suspended` still has its old versions.
         let (versioning, locks, lifecycle_rules) = futures::join!(
-            self.count_in("versioning", "ed</Status>"),
+            self.count_in("versioning", "Status"),
             self.count_in(lock, sign),
-            self.count_in("lifecycle", "</Rule>")
+            self.count_in("lifecycle", "Rule")
         );
         let [versioning, object_lock] = [versioning, locks].map(|count| count.map(|count| count > 0));
         BucketSettings { versioning, object_lock, lifecycle_rules, ..BucketSettings::default() }

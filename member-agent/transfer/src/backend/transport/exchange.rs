@@ -62,16 +62,6 @@ impl Reply {
     }
 }
 
-/// Returns the raw text of the first XML element called `name`.
-pub(crate) fn element<'a>(xml: &'a str, name: &str) -> Option<&'a str> {
-    xml.split_once(&format!("<{name}>"))?.1.split_once(&format!("</{name}>")).map(|(inner, _)| inner)
-}
-
-/// Returns the text of the first XML element called `name`, with entities such as `&amp;` decoded.
-pub(crate) fn unescaped(xml: &str, name: &str) -> Option<String> {
-    Some(quick_xml::escape::unescape(element(xml, name)?).ok()?.into_owned())
-}
-
 /// Whether a response was cut off at its size limit.
 pub(crate) fn is_too_long(error: &TransferError) -> bool {
     matches!(error, TransferError::Server { status: 200, code, .. } if code.ends_with(TOO_LONG))

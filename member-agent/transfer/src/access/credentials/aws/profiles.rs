@@ -1,4 +1,7 @@
-//! The profiles of `~/.aws/config` and `~/.aws/credentials`. `reqsign` reads only plain keys from them.
+//! The profiles of `~/.aws/config` and `~/.aws/credentials`.
+//!
+//! `reqsign` cannot read them for Fluvial: it assumes a chain of roles only at AWS's own token service, does not expose
+//! the sections `services` and `sso-session`, and takes an unreadable file for a missing one.
 
 use std::collections::BTreeMap;
 

@@ -1,11 +1,9 @@
 //! The listings of S3 and OSS. Compatible stores use any namespace, and some only version 1 of ListObjects.
 
-use std::borrow::Cow;
 use std::sync::atomic::Ordering;
 
 use http::Method;
 use percent_encoding::percent_decode_str;
-use quick_xml::escape::unescape;
 use quick_xml::events::Event;
 
 use super::response::{RESTORED, STANDARD, TIERING};
@@ -16,6 +14,7 @@ use crate::backend::objects::dialects::S3;
 use crate::backend::objects::types::{
     Object, Page, has_retrieval_fee, is_archive, nanoseconds, parse_seconds, unquoted,
 };
+use crate::xml::{decode, element};
 
 /// A separator for page tokens that no key in XML can contain. It prefixes a token of ListObjects version 1, and
 /// separates the key from the version id in a token for old versions.
@@ -87,8 +86,7 @@ fn parse(xml: &str, root_element: &str) -> Option<Listing> {
         }
 
         // Decode the field's text, and store it in the current object or in the listing.
-        let cdata_text = raw_text.strip_prefix("<![CDATA[").and_then(|rest| rest.strip_suffix("]]>"));
-        let text = cdata_text.map(Cow::Borrowed).or_else(|| unescape(raw_text).ok())?;
+        let text = decode(raw_text)?;
         if name == "StorageClass" && !text.eq_ignore_ascii_case(STANDARD) {
             object.listed_class = Some(text.to_string());
         }
@@ -100,7 +98,9 @@ fn parse(xml: &str, root_element: &str) -> Option<Listing> {
             "LastModified" => object.modified_ns = nanoseconds(&text),
             "StorageClass" if is_archive(&text) || text == TIERING => object.archive = Some(text.into_owned()),
             "StorageClass" => object.has_retrieval_fee = has_retrieval_fee(&text),
-            "RestoreStatus" => is_restored = raw_text.contains("<IsRestoreInProgress>false<"),
+            "RestoreStatus" => {
+                is_restored = element(raw_text, "IsRestoreInProgress").is_some_and(|running| running == "false")
+            }
             "RestoreInfo" => is_restored = text.contains(RESTORED),
             "VersionId" => object.version_id = text.into_owned(),
             // Only a listing of versions has this field.

@@ -5,7 +5,8 @@ use crate::backend::objects::checksum::parse_crc;
 use crate::backend::objects::client::Client;
 use crate::backend::objects::dialects::S3;
 use crate::backend::objects::types::{Created, Object, unquoted};
-use crate::backend::transport::exchange::{Reply, element, unescaped};
+use crate::backend::transport::exchange::Reply;
+use crate::xml::element;
 
 pub(super) const STANDARD: &str = "STANDARD";
 /// The storage class whose objects may or may not be archived.
@@ -46,6 +47,6 @@ pub(super) fn object(client: &Client, key: &str, reply: &Reply) -> Object {
 /// The version and CRC of a new object, which a response may have in its headers or in its XML body.
 pub(super) fn created(client: &Client, reply: &Reply) -> Created {
     let text = reply.text();
-    let crc = crc_of(client, reply).or_else(|| element(&text, "ChecksumCRC64NVME").and_then(parse_crc));
-    Created { version: unquoted(&unescaped(&text, "ETag").unwrap_or_else(|| reply.etag())), crc }
+    let crc = crc_of(client, reply).or_else(|| parse_crc(&element(&text, "ChecksumCRC64NVME")?));
+    Created { version: unquoted(&element(&text, "ETag").unwrap_or_else(|| reply.etag().into())), crc }
 }
