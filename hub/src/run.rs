@@ -215,7 +215,7 @@ impl Hub {
                 None => None,
             };
 
-            // Open the store.
+            // Open the store. Its lock keeps other processes out of the directory during the migration.
             let dialler = Dialler { credentials, trust_domain: keys.trust_domain().clone() };
             let store_options = store::StoreOptions {
                 etcd: config.etcd,
@@ -224,7 +224,7 @@ impl Hub {
                 log: config.log,
             };
             let store = HubStore::open(&dir, &record, store_options, &dialler).await?;
-            dir.add_record_checksum(&record);
+            dir.migrate().await?;
 
             // Create the components, start the server, and then start the background tasks.
             let foundation = Foundation { record, keys, certificate, dialler, store, clock };

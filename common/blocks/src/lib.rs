@@ -193,13 +193,18 @@ impl BlockDatabase {
         self.write(&|connection| table::forget_unowned(connection))
     }
 
-    /// Moves the blocks that an earlier release has left in files into the database, and finishes a repair that was
-    /// interrupted or lacked room. Returns the number of files. An interruption loses nothing.
-    pub fn take_over(&self) -> io::Result<usize> {
+    /// Finishes a repair that was interrupted or lacked room.
+    pub fn finish_repair(&self) -> io::Result<()> {
         if self.directory.join(DAMAGED).exists() {
             let _alone = self.repairing.write().ignore_poison();
             self.salvage(DAMAGED)?;
         }
+        Ok(())
+    }
+
+    /// Moves the blocks that an earlier release has left in files into the database. Returns the number of files. An
+    /// interruption loses nothing.
+    pub fn move_files(&self) -> io::Result<usize> {
         files::move_all(&self.directory, &|blocks| self.put(blocks, NO_OWNER))
     }
 

@@ -73,7 +73,7 @@ fn files_of_an_earlier_release_are_readable_before_during_and_after_their_takeov
     files::move_all(folder.path(), &interrupted).unwrap_err();
     assert_eq!(present(&reader, &all), 599);
 
-    assert!(database.take_over().unwrap() > 0);
+    assert!(database.move_files().unwrap() > 0);
     assert_eq!(present(&reader, &all), 599);
     assert_eq!(names(folder.path()), [FILE, "blocks.db-shm", "blocks.db-wal", "scans"]);
 }
@@ -124,14 +124,14 @@ fn a_damaged_database_is_read_in_place_until_there_is_room_to_salvage_it() {
     let full = BlockDatabase { room: |_| Ok(1000), ..open() };
     let left = present(&full, &all);
     assert!((1900..2000).contains(&left), "{left}");
-    full.take_over().unwrap();
+    full.finish_repair().unwrap();
     full.put(&[b"new"], "a").unwrap();
     assert_eq!(full.remove(&[BlockHash::of(b"new")], SystemTime::now() + Duration::from_secs(60)).unwrap(), 1);
     drop(full);
     assert_eq!(names(folder.path()), [FILE, DAMAGED]);
     assert!(fs::metadata(folder.path().join(FILE)).unwrap().len() < 50_000);
 
-    open().take_over().unwrap();
+    open().finish_repair().unwrap();
     assert_eq!(names(folder.path()), [FILE, SALVAGED]);
     assert!(present(&open(), &all) >= left);
 }

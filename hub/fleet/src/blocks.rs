@@ -321,19 +321,18 @@ impl Blocks {
         self.repairs.lost().clone()
     }
 
-    /// Moves the blocks that an earlier release stored as separate files into the database. Returns the number of
-    /// files.
-    async fn take_over(&self) -> Result<usize, BlockError> {
-        self.blocking(|store| Ok(store.local.database.take_over()?)).await
+    /// Finishes a repair of the database that was interrupted or lacked room. A failure is only logged, because the
+    /// next sweep tries again, and frees space.
+    async fn finish_repair(&self) {
+        if let Err(error) = self.blocking(|store| Ok(store.local.database.finish_repair()?)).await {
+            tracing::warn!(error = &error as &dyn std::error::Error, "cannot finish the repair of the manifest blocks");
+        }
     }
 
     /// Fetches the missing blocks of the stored roots, and deletes the blocks that nothing needs. Returns the number
     /// deleted.
     async fn sweep(&self, roots: sweep::Roots) -> Result<usize, BlockError> {
-        // Moving the old block files fails on a full disk. Continue anyway, because the sweep frees space.
-        if let Err(error) = self.take_over().await {
-            tracing::warn!(error = &error as &dyn std::error::Error, "cannot move manifest blocks");
-        }
+        self.finish_repair().await;
         self.fetch_missing(roots.stored.clone(), "", Ask::Hubs).await?;
         self.blocking(move |store| Ok(sweep::sweep(&store.local, roots)?)).await
     }

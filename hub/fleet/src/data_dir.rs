@@ -17,6 +17,8 @@
 //!
 //! Invariant: secret files are readable only by their owner.
 
+mod migrations;
+
 use std::fs;
 use std::io;
 use std::net::SocketAddr;
@@ -33,8 +35,9 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 use zeroize::Zeroizing;
 
-/// The data directory's format version, stored in `hub.json`. A directory without a version has the same layout.
-pub const FORMAT: u32 = 1;
+/// The format that this program writes, stored in `hub.json`. Raise it, and add a step to the migrations, with every
+/// change that an earlier program would misread.
+pub const FORMAT: u32 = 2;
 
 /// The remedy for a damaged file that is the same on all hubs.
 pub(crate) const COPY_SHARED_FILE: &str =
@@ -77,6 +80,15 @@ pub enum DataDirError {
         "the data directory {path} has format {found}, and this version of Fluvial reads formats up to {FORMAT}: use the version that wrote it, or a newer one"
     )]
     Newer { path: PathBuf, found: u32 },
+    #[error(
+        "cannot migrate the data directory {path} from format {found} to {FORMAT}; the next start continues from here"
+    )]
+    Migrate {
+        path: PathBuf,
+        found: u32,
+        #[source]
+        source: io::Error,
+    },
     #[error("{path} is damaged: it must hold {KEY_BYTES} bytes in base64; {COPY_SHARED_FILE}")]
     DataKey { path: PathBuf },
     #[error(
@@ -246,6 +258,10 @@ impl DataDirectory {
     /// Reads the hub's identity and addresses from `hub.json`. Fails if the file is missing, damaged or in a newer
     /// format.
     pub fn record(&self) -> Result<HubRecord, DataDirError> {
+        Ok(self.read_record()?.value.record)
+    }
+
+    fn read_record(&self) -> Result<json::Decoded<Formatted<HubRecord>>, DataDirError> {
         let path = self.file("hub.json");
         if !self.exists() {
             return Err(DataDirError::NoHub { path: self.directory.clone() });
@@ -257,18 +273,7 @@ impl DataDirectory {
         if format > FORMAT {
             return Err(DataDirError::Newer { path: self.directory.clone(), found: format });
         }
-        Ok(json::decode::<Formatted<HubRecord>>(text.as_bytes()).map_err(failed)?.value.record)
-    }
-
-    /// Rewrites `hub.json` from `record` if the file has no checksum, as when an earlier release or a person wrote it.
-    /// A failure is only logged.
-    pub fn add_record_checksum(&self, record: &HubRecord) {
-        let text = fs::read(self.file("hub.json")).unwrap_or_default();
-        if json::decode::<serde_json::Value>(&text).is_ok_and(|decoded| !decoded.has_checksum)
-            && let Err(error) = self.write_record(record)
-        {
-            tracing::warn!(error = &error as &dyn std::error::Error, "cannot add a checksum to hub.json");
-        }
+        json::decode(text.as_bytes()).map_err(failed)
     }
 
     /// Writes the hub's record. Call it after writing all other files.

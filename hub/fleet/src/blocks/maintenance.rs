@@ -195,15 +195,9 @@ async fn adopt_unowned(blocks: &Blocks, objects: &Objects) -> Result<(), Mainten
     Ok(blocks.blocking(move |store| Ok(owners::adopt(&store.local, roots)?)).await?)
 }
 
-/// Deletes unused blocks periodically, and earlier if space is low or many versions were dropped. First moves the block
-/// files of an earlier release into the database.
+/// Deletes unused blocks periodically, and earlier if space is low or many versions were dropped.
 async fn keep_sweeping(blocks: &Blocks, objects: &Objects, dropped: &Dropped) {
-    match blocks.take_over().await {
-        Ok(0) => {}
-        Ok(files) => tracing::info!(files, "moved the manifest blocks of an earlier release into the database"),
-        // The files stay readable, and each sweep tries again.
-        Err(error) => tracing::warn!(error = &error as &dyn std::error::Error, "cannot move manifest blocks"),
-    }
+    blocks.finish_repair().await;
     let mut next_sweep_at = Instant::now() + FIRST_SWEEP_DELAY;
     loop {
         tokio::time::sleep(MIN_PAUSE).await;

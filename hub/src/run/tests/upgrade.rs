@@ -16,6 +16,7 @@ use tokio::net::TcpListener;
 
 use super::fixture::{TestHub, eventually, user};
 use crate::blocks::Blocks;
+use crate::data_dir::DataDirectory;
 use crate::run::{Hub, HubConfig};
 
 /// The data directory formats that have an archive in `hub/fixtures`. `hub/fixtures/make-data-directory N` makes one.
@@ -67,23 +68,52 @@ async fn every_older_data_directory_format_opens_intact() {
     }
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_migration_that_fails_keeps_the_old_number_and_continues_at_the_next_start() {
+    let directory = unpacked(1);
+    let data = directory.path().to_owned();
+    let format =
+        || serde_json::from_slice::<Value>(&std::fs::read(data.join("hub.json")).unwrap()).unwrap()["format"].as_u64();
+    let blocks: Vec<_> = (0..40).map(|number| format!("block {number}").into_bytes()).collect();
+    for block in &blocks {
+        let name = BlockHash::of(block).to_string();
+        let folder = data.join("blocks").join(&name[..2]);
+        std::fs::create_dir_all(&folder).unwrap();
+        std::fs::write(folder.join(&name[2..]), block).unwrap();
+    }
+    // A folder in the place of a block cannot be read.
+    let obstacle = data.join("blocks/80").join("0".repeat(62));
+    std::fs::create_dir_all(&obstacle).unwrap();
+    let error = DataDirectory::new(&data).migrate().await.unwrap_err();
+    assert!(error.to_string().contains("from format 1 to 2"), "{error}");
+    assert_eq!(format(), None);
+
+    std::fs::remove_dir(obstacle).unwrap();
+    let hub = TestHub::run(directory, TcpListener::bind("127.0.0.1:0").await.unwrap()).await;
+    assert_eq!(format(), Some(2));
+    assert!(std::fs::read_dir(data.join("blocks")).unwrap().all(|entry| entry.unwrap().path().is_file()));
+    let stored = Blocks::open(&data.join("blocks")).unwrap();
+    for block in blocks {
+        assert_eq!(stored.get_local(BlockHash::of(&block)).await.unwrap().as_deref(), Some(&block[..]));
+    }
+    hub.hub.shutdown().await;
+}
+
 // Promise: datasets/manifest-replication
-/// The first sweep is due only after ten minutes. But the task that sweeps begins by moving the block files of earlier
-/// releases into the database, which shows that the hub has started it.
+/// The first sweep is due only after ten minutes. But the task that sweeps begins by finishing an interrupted repair,
+/// which shows that the hub has started it.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_hub_starts_the_task_that_sweeps_manifests() {
-    const BLOCK: &[u8] = b"a block of an earlier release";
+    const BLOCK: &[u8] = b"a block of a database that was set aside";
     let directory = unpacked(1);
     let blocks = directory.path().join("blocks");
-    let hash = BlockHash::of(BLOCK);
-    let name = hash.to_string();
-    let folder = blocks.join(&name[..2]);
-    std::fs::create_dir(&folder).unwrap();
-    std::fs::write(folder.join(&name[2..]), BLOCK).unwrap();
+    Blocks::open(&blocks).unwrap().put(vec![BLOCK.into()], String::new()).await.unwrap();
+    let damaged = blocks.join("damaged.db");
+    std::fs::rename(blocks.join("blocks.db"), &damaged).unwrap();
 
     let hub = TestHub::run(directory, TcpListener::bind("127.0.0.1:0").await.unwrap()).await;
-    eventually("the move of the block", || std::future::ready((!folder.exists()).then_some(()))).await;
-    let stored = Blocks::open(&blocks).unwrap().get_local(hash).await.unwrap();
+    eventually("the end of the repair", || std::future::ready((!damaged.exists()).then_some(()))).await;
+    let stored = Blocks::open(&blocks).unwrap().get_local(BlockHash::of(BLOCK)).await.unwrap();
     assert_eq!(stored.as_deref(), Some(BLOCK));
     hub.hub.shutdown().await;
 }

@@ -121,7 +121,8 @@ impl BlockStore {
 
     /// Moves the blocks that an earlier release has left in files into the database. Returns their number.
     pub fn take_over(&self) -> Result<usize, TransferError> {
-        self.database.take_over().map_err(|source| failed("move blocks", self.directory(), source))
+        self.database.finish_repair().map_err(|source| failed("repair blocks", self.directory(), source))?;
+        self.database.move_files().map_err(|source| failed("move blocks", self.directory(), source))
     }
 
     /// Writes the blocks of these versions as files too, for a mount process of an earlier release.
