@@ -638,37 +638,6 @@ async fn an_assignment_with_an_unknown_feature_is_refused() {
     agent.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn work_that_needs_a_feature_survives_a_restart_but_no_downgrade() {
-    use fluvial_member_agent::state::ledger::{Assignment, Ledger, Position, Secrets};
-    let bed = Bed::new().await;
-    let plain = bed.scan(1);
-    let id = plain.id();
-    let mut filtered = plain.clone();
-    let Work::Scan(scan) = &mut filtered else { unreachable!() };
-    scan.sources[0].filter.follow_links = true;
-    let ledger = || Ledger::open(&bed.data()).unwrap();
-    let database = || rusqlite::Connection::open(bed.data().join("ledger.db")).unwrap();
-    for other_agent in [
-        "UPDATE state SET value = 9 WHERE name = 'cursor'",
-        "UPDATE gated_assignments SET features = json_array('time-travel'), work = 'unknown'",
-    ] {
-        for (generation, work) in [(1, plain.clone()), (2, filtered.clone())] {
-            let assignment =
-                Assignment { id: id.clone(), generation, work, secrets: Secrets::default(), unassigned: false };
-            ledger().assign(&assignment, true).unwrap();
-            ledger().report(&id, generation, &Report::Cache(Default::default())).unwrap();
-            ledger().synced(Position { epoch: 1, cursor: generation }, None).unwrap();
-        }
-        assert_eq!(ledger().assignment(&id).unwrap().work, filtered);
-        assert_eq!(ledger().last_report(&id).unwrap().generation, 2);
-        let read_by_old_agents = "SELECT id FROM assignments UNION SELECT id FROM reports";
-        assert!(!database().prepare(read_by_old_agents).unwrap().exists([]).unwrap());
-        database().execute(other_agent, []).unwrap();
-        assert!(ledger().entry(&id).is_none(), "{other_agent}");
-    }
-}
-
 // Promise: security/private-cache
 #[tokio::test(flavor = "multi_thread")]
 async fn joining_creates_a_private_data_directory() {

@@ -12,6 +12,7 @@
 //! report. Deliberately absent: acting on assignments. [`Ledger::changes`] wakes the reconciler,
 //! [`Ledger::report_changes`] the uplink.
 
+mod migrations;
 mod rows;
 mod secrets;
 mod state;

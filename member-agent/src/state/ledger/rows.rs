@@ -4,12 +4,12 @@ use std::path::Path;
 use std::sync::Arc;
 
 use fluvial_model::protocol::desired::Work;
-use fluvial_model::protocol::features;
 use fluvial_model::protocol::report::{Report, StoredReport};
 use fluvial_transfer::records::checked_database::CheckedDatabase;
 use fluvial_transfer::records::database::Durability;
 use rusqlite::{Connection, params};
 
+use super::migrations;
 use super::secrets::SecretStorage;
 use super::state::{Change, LedgerState};
 use super::types::{Assignment, Error, Position, Secrets};
@@ -22,15 +22,6 @@ CREATE TABLE IF NOT EXISTS assignments(
 CREATE TABLE IF NOT EXISTS reports(
   id TEXT PRIMARY KEY, generation INTEGER NOT NULL, sequence INTEGER NOT NULL, report TEXT NOT NULL,
   stored INTEGER NOT NULL) WITHOUT ROWID;
--- Work that needs features, and its reports. Agents from before feature negotiation do not read these tables: after a
--- downgrade they would run the work without the fields that they do not know.
-CREATE TABLE IF NOT EXISTS gated_assignments(
-  id TEXT PRIMARY KEY, generation INTEGER NOT NULL, work TEXT NOT NULL, secrets TEXT NOT NULL,
-  withdrawn INTEGER NOT NULL, features TEXT NOT NULL) WITHOUT ROWID;
-CREATE TABLE IF NOT EXISTS gated_reports(
-  id TEXT PRIMARY KEY, generation INTEGER NOT NULL, sequence INTEGER NOT NULL, report TEXT NOT NULL,
-  stored INTEGER NOT NULL) WITHOUT ROWID;
-DROP TABLE IF EXISTS pushed;
 ";
 
 /// The table for the secret values that must not be written to disk.
@@ -43,15 +34,14 @@ CREATE TABLE IF NOT EXISTS in_memory.secrets(id TEXT PRIMARY KEY, secrets TEXT N
 /// Keys of the `state` table.
 const EPOCH: &str = "epoch";
 const CURSOR: &str = "cursor";
-/// The key of the cursor up to which the `gated_*` tables (work that needs newer features) are current. An older agent
-/// advances only `CURSOR`.
-const GATED_CURSOR: &str = "gated-cursor";
 const NEWEST_EPOCH: &str = "newest-epoch";
 
 /// An error that has no operation name attached yet.
 pub(super) enum Fault {
     Database(rusqlite::Error),
     Content(String, serde_json::Error),
+    /// The data directory has this format, which is newer than [`migrations::FORMAT`].
+    Newer(u32),
 }
 
 impl From<rusqlite::Error> for Fault {
@@ -66,6 +56,7 @@ impl Fault {
         match self {
             Self::Database(source) => Error::Database { op, source },
             Self::Content(id, source) => Error::Content { op, id, source },
+            Self::Newer(found) => Error::Newer { found },
         }
     }
 }
@@ -85,12 +76,16 @@ fn from_sql(number: i64) -> u64 {
 pub(super) fn open(file: &Path, storage: &SecretStorage) -> Result<(CheckedDatabase, LedgerState), Fault> {
     let mut connection = CheckedDatabase::open_or_reset(file, Durability::Full, "the hub sends all work again")?;
     connection.pragma_update(None, "secure_delete", "ON")?;
+    let format = connection.pragma_query_value(None, "user_version", |row| row.get(0))?;
+    if format > migrations::FORMAT {
+        return Err(Fault::Newer(format));
+    }
     connection.execute_batch(SCHEMA)?;
+    migrations::run(&mut connection, format)?;
     let secrets_database =
         if let SecretStorage::Memory(Some(file)) = storage { file.to_string_lossy() } else { ":memory:".into() };
     connection.execute("ATTACH DATABASE ?1 AS in_memory", [secrets_database])?;
     connection.execute_batch(IN_MEMORY_SCHEMA)?;
-    drop_unusable(&connection)?;
     let mut state = LedgerState::default();
     // Rewrite the assignments whose secrets are on disk although they belong in memory.
     let secret_rewrites = load_assignments(&connection, &mut state, storage)?;
@@ -134,34 +129,16 @@ pub(super) fn erase_deleted(connection: &Connection, max_pages: i64) {
     }
 }
 
-/// Deletes the assignments that need a feature which this build lacks. Such work is stored in the `gated_*` tables.
-///
-/// Those tables are emptied entirely if an older agent has used the ledger since, because that agent may have learned
-/// that their work ended. The hub sends all such assignments again in each session.
-fn drop_unusable(connection: &Connection) -> Result<(), Fault> {
-    connection.execute(
-        "DELETE FROM gated_assignments WHERE id IN (SELECT id FROM assignments)
-           OR (SELECT value FROM state WHERE name = ?1) IS NOT (SELECT value FROM state WHERE name = ?2)
-           OR EXISTS (SELECT value FROM json_each(features) EXCEPT SELECT value FROM json_each(?3))",
-        params![CURSOR, GATED_CURSOR, serde_json::json!(features::supported()).to_string()],
-    )?;
-    connection.execute("DELETE FROM gated_reports WHERE id NOT IN (SELECT id FROM gated_assignments)", [])?;
-    connection.execute("REPLACE INTO state SELECT ?2, value FROM state WHERE name = ?1", [CURSOR, GATED_CURSOR])?;
-    Ok(())
-}
-
-/// Reads the assignments into `state`. Returns changes that rewrite the assignments whose secret values an earlier
-/// release wrote to disk, but which now belong in memory.
+/// Reads the assignments into `state`. Returns changes that rewrite the assignments whose secret values are on disk
+/// although they belong in memory.
 fn load_assignments(
     connection: &Connection,
     state: &mut LedgerState,
     storage: &SecretStorage,
 ) -> Result<Vec<Change>, Fault> {
     let mut statement = connection.prepare(
-        "SELECT id, generation, work, on_disk.secrets, withdrawn, kept.secrets FROM (
-           SELECT id, generation, work, secrets, withdrawn FROM assignments
-           UNION ALL SELECT id, generation, work, secrets, withdrawn FROM gated_assignments
-         ) AS on_disk LEFT JOIN in_memory.secrets AS kept USING (id)",
+        "SELECT id, generation, work, assignments.secrets, withdrawn, kept.secrets
+         FROM assignments LEFT JOIN in_memory.secrets AS kept USING (id)",
     )?;
     let mut rows = statement.query([])?;
     let mut secret_rewrites = Vec::new();
@@ -190,10 +167,7 @@ fn load_assignments(
 /// Reads the stored reports into `state`, with whether the hub has confirmed each. Call it after the assignments are
 /// read.
 fn load_reports(connection: &Connection, state: &mut LedgerState) -> Result<(), Fault> {
-    let mut statement = connection.prepare(
-        "SELECT id, generation, sequence, report, stored FROM reports
-         UNION ALL SELECT id, generation, sequence, report, stored FROM gated_reports",
-    )?;
+    let mut statement = connection.prepare("SELECT id, generation, sequence, report, stored FROM reports")?;
     let mut rows = statement.query([])?;
     while let Some(row) = rows.next()? {
         let id: String = row.get(0)?;
@@ -228,14 +202,9 @@ fn put(connection: &Connection, change: &Change, storage: &SecretStorage) -> Res
     let put_number = |name: &str, value: u64| {
         execute("INSERT OR REPLACE INTO state(name, value) VALUES(?1, ?2)", params![name, to_sql(value)])
     };
-    let delete_rows = |prefix: &str, id: &str| {
-        execute(&format!("DELETE FROM {prefix}assignments WHERE id = ?1"), params![id])?;
-        execute(&format!("DELETE FROM {prefix}reports WHERE id = ?1"), params![id])
-    };
     match change {
         Change::Assign(assignment) => {
             let Assignment { id, generation, work, secrets, unassigned } = &**assignment;
-            let needed_features = features::needed(work);
             let generation = to_sql(*generation);
             let work = encoded(id, work.to_json())?;
             let mut secrets = encoded(id, serde_json::to_string(secrets))?;
@@ -247,61 +216,28 @@ fn put(connection: &Connection, change: &Change, storage: &SecretStorage) -> Res
             } else {
                 execute("DELETE FROM in_memory.secrets WHERE id = ?1", params![id])?;
             }
-            // Work that needs features goes into the `gated_` tables, which an older agent does not read.
-            let (table_prefix, other_prefix) = if needed_features.is_empty() {
-                execute(
-                    "REPLACE INTO assignments VALUES(?1, ?2, ?3, ?4, ?5)",
-                    params![id, generation, work, secrets, unassigned],
-                )?;
-                ("", "gated_")
-            } else {
-                execute(
-                    "REPLACE INTO gated_assignments VALUES(?1, ?2, ?3, ?4, ?5, ?6)",
-                    params![
-                        id,
-                        generation,
-                        work,
-                        secrets,
-                        unassigned,
-                        encoded(id, serde_json::to_string(&needed_features))?
-                    ],
-                )?;
-                ("gated_", "")
-            };
-            // A new generation may need other features than the last. Its report then moves to the other tables with
-            // it.
             execute(
-                &format!("REPLACE INTO {table_prefix}reports SELECT * FROM {other_prefix}reports WHERE id = ?1"),
-                params![id],
+                "REPLACE INTO assignments VALUES(?1, ?2, ?3, ?4, ?5)",
+                params![id, generation, work, secrets, unassigned],
             )?;
-            delete_rows(other_prefix, id)?;
         }
         Change::StoreReport(id, stored_report) => {
             let StoredReport { generation, sequence, report } = &**stored_report;
-            let is_gated = connection.prepare_cached("SELECT 1 FROM gated_assignments WHERE id = ?1")?.exists([id])?;
-            let table = if is_gated { "gated_reports" } else { "reports" };
             execute(
-                &format!("REPLACE INTO {table} VALUES(?1, ?2, ?3, ?4, 0)"),
+                "REPLACE INTO reports VALUES(?1, ?2, ?3, ?4, 0)",
                 params![id, to_sql(*generation), to_sql(*sequence), encoded(id, report.to_json())?],
             )?;
         }
-        Change::Stored(id) => {
-            execute("UPDATE reports SET stored = 1 WHERE id = ?1", params![id])?;
-            execute("UPDATE gated_reports SET stored = 1 WHERE id = ?1", params![id])?;
-        }
-        Change::Resend => {
-            connection.execute_batch("UPDATE reports SET stored = 0; UPDATE gated_reports SET stored = 0")?
-        }
+        Change::Stored(id) => execute("UPDATE reports SET stored = 1 WHERE id = ?1", params![id])?,
+        Change::Resend => execute("UPDATE reports SET stored = 0", params![])?,
         Change::Forget(id) => {
-            delete_rows("", id)?;
-            delete_rows("gated_", id)?;
-            execute("DELETE FROM in_memory.secrets WHERE id = ?1", params![id])?;
+            for table in ["assignments", "reports", "in_memory.secrets"] {
+                execute(&format!("DELETE FROM {table} WHERE id = ?1"), params![id])?;
+            }
         }
         Change::Position(Position { epoch, cursor }) => {
             put_number(EPOCH, *epoch)?;
             put_number(CURSOR, *cursor)?;
-            // An older agent advances only `CURSOR`, so a difference later shows that the `gated_` tables are stale.
-            put_number(GATED_CURSOR, *cursor)?;
         }
         Change::NewestEpoch(epoch) => put_number(NEWEST_EPOCH, *epoch)?,
     }

@@ -350,3 +350,51 @@ fn an_agent_in_a_pod_keeps_secret_values_off_its_disk() {
     assert_eq!(all(&ledger), [assignment]);
     assert!(!is_on_disk());
 }
+
+fn edit_ledger(dir: &TempDir, statements: &str) {
+    rusqlite::Connection::open(dir.path().join("ledger.db")).unwrap().execute_batch(statements).unwrap();
+}
+
+#[test]
+fn the_migration_keeps_gated_work_with_its_report_unless_it_is_stale() {
+    for (gated_cursor, is_kept) in [(7, true), (6, false)] {
+        let (dir, ledger) = open();
+        let [plain, gated] = ["plain", "gated"].map(|name| scan(name, 2, 1));
+        for assignment in [&plain, &gated] {
+            ledger.assign(assignment, true).unwrap();
+            ledger.report(&assignment.id, 2, &Report::Scan(ScanReport::default())).unwrap();
+        }
+        ledger.synced(Position { epoch: 1, cursor: 7 }, None).unwrap();
+        drop(ledger);
+        let id = &gated.id;
+        edit_ledger(
+            &dir,
+            &format!(
+                "CREATE TABLE gated_assignments AS SELECT *, '[\"sync\"]' AS features FROM assignments WHERE id = '{id}';
+                 CREATE TABLE gated_reports AS SELECT * FROM reports WHERE id = '{id}';
+                 DELETE FROM assignments WHERE id = '{id}';
+                 DELETE FROM reports WHERE id = '{id}';
+                 INSERT INTO state VALUES('gated-cursor', {gated_cursor});
+                 PRAGMA user_version = 0"
+            ),
+        );
+        // The second start finds the migration done.
+        for _ in 0..2 {
+            let ledger = Ledger::open(dir.path()).unwrap();
+            assert!(ledger.assignment(&plain.id).is_some() && ledger.last_report(&plain.id).is_some());
+            assert_eq!(ledger.assignment(id).map(|kept| kept.work.clone()), is_kept.then(|| gated.work.clone()));
+            assert_eq!(ledger.last_report(id).is_some(), is_kept);
+        }
+    }
+}
+
+#[test]
+fn a_data_directory_of_a_newer_format_is_refused() {
+    let (dir, ledger) = open();
+    drop(ledger);
+    edit_ledger(&dir, "DROP TABLE reports; PRAGMA user_version = 99");
+    let before = std::fs::read(dir.path().join("ledger.db")).unwrap();
+    let Err(error) = Ledger::open(dir.path()) else { panic!("format 99 was opened") };
+    assert!(error.to_string().starts_with("the data directory has format 99"), "{error}");
+    assert!(std::fs::read(dir.path().join("ledger.db")).unwrap() == before);
+}

@@ -31,6 +31,12 @@ pub enum Error {
         #[source]
         source: serde_json::Error,
     },
+    #[error(
+        "the data directory has format {found}, and this version of Fluvial reads formats up to {}: use the version \
+         that wrote it, or a newer one",
+        super::migrations::FORMAT
+    )]
+    Newer { found: u32 },
     #[error("{op}: the agent is shutting down")]
     Ending { op: &'static str },
 }
