@@ -4,5 +4,6 @@ pub(crate) mod fleet;
 pub(crate) mod monitoring;
 pub(crate) mod old_agents;
 pub(crate) mod registration;
+pub(crate) mod releases;
 pub(crate) mod service_units;
 pub(crate) mod upgrade;
