@@ -291,10 +291,15 @@ pub async fn newest(storage: &Location, claim: &Claim, owner: &str) -> Result<Op
     Ok(find(storage, claim, |series| series.owner == owner).await?.pop_last())
 }
 
+/// The newest series that another owner than the claim's has written at the claim's path.
+pub async fn newest_of_others(storage: &Location, claim: &Claim) -> Result<Option<Series>, TransferError> {
+    let own = claim.owner();
+    Ok(find(storage, claim, |series| series.owner != own).await?.into_iter().max_by_key(|one| one.number))
+}
+
 /// The copy that another owner has described last at the claim's path.
 pub(crate) async fn predecessor(storage: &Location, claim: &Claim) -> Result<Option<Predecessor>, TransferError> {
-    let own = claim.owner();
-    let newest = find(storage, claim, |series| series.owner != own).await?.into_iter().max_by_key(|one| one.number);
+    let newest = newest_of_others(storage, claim).await?;
     Ok(newest.map(|series| Predecessor { id: series.to_string(), owner: series.owner, description: None }))
 }
 

@@ -55,7 +55,23 @@ fn may_inherit(state: &mut State<'_>, work: &MigrateWork, description: &Descript
             && !other.is_of(&dataset.namespace, &dataset.name)
     });
     let can_switch = |copy: &DatasetCopy| has_empty_area(copy) || kept::area_name(copy) == description.copy.area;
-    description.namespace == dataset.namespace && !is_in_use && state.home_of(work).is_some_and(|copy| can_switch(copy))
+    description.namespace == dataset.namespace
+        && !is_in_use
+        && !is_of_neighbour(state, description)
+        && state.home_of(work).is_some_and(|copy| can_switch(copy))
+}
+
+fn has_same_sources(state: &State<'_>, description: &Description) -> bool {
+    state.inputs.dataset.is_some_and(|dataset| description.has_sources_of(&dataset.spec))
+}
+
+/// Whether the described copy is that of another source in the same directory, and must be left to that source.
+///
+/// A whole Storage has room for only one description. A sync inherits that one, unless it would remove the kept files.
+fn is_of_neighbour(state: &State<'_>, description: &Description) -> bool {
+    let spec = &state.inputs.operation.spec;
+    let is_carried_on = description.copy.path.is_empty() && state.action.mirror().keep_seconds > 0;
+    spec.no_delete && !spec.take_over && !has_same_sources(state, description) && !is_carried_on
 }
 
 /// Makes restore points of all versions that the described copy has, and records them in the pass's mirror.
@@ -65,7 +81,7 @@ fn may_inherit(state: &mut State<'_>, work: &MigrateWork, description: &Descript
 fn inherit(state: &mut State<'_>, work: &MigrateWork, description: &Description) {
     let now = state.inputs.now;
     let keep_seconds = state.action.mirror().keep_seconds;
-    let has_same_sources = state.inputs.dataset.is_some_and(|dataset| description.has_sources_of(&dataset.spec));
+    let has_same_sources = has_same_sources(state, description);
     let roots = description.roots();
     let mut versions = Vec::from_iter(description.versions.iter().filter(|version| roots.contains(&version.root)));
     versions.sort_by_key(|version| version.changed_time());

@@ -6,8 +6,8 @@ use std::path::Path;
 use fluvial_tests::federation::{Api, Up};
 use fluvial_tests::servers::minio::Minio;
 
-use super::run;
 use super::undo::{kept_files, until_kept};
+use super::{DEADLINE, run, wait_for};
 
 /// Runs `commands` in a new fleet, and discards it as soon as they have ended, as a CI job does.
 fn in_new_fleet(commands: impl FnOnce(&Api)) {
@@ -75,6 +75,33 @@ fn each_new_fleet_inherits_the_restore_points_and_removes_the_expired_ones() {
 
 // Promise: sync/successor
 #[test]
+fn restore_points_pass_over_a_fleet_whose_only_sync_was_interrupted() {
+    let folder = tempfile::tempdir().unwrap();
+    let [source, disk] = ["photos", "disk"].map(|path| folder.path().join(path));
+    fill(&source, &["a", "b", "c"]);
+    let sync = format!("sync {} --to {}/photos", source.display(), disk.display());
+    in_new_fleet(|api| {
+        run(api, &sync, 0, "");
+        fs::remove_file(source.join("a")).unwrap();
+        run(api, &sync, 0, "1 removed");
+    });
+    let claim = || fs::read(disk.join(".fluvial-versions/claims/photos/claim.json")).unwrap();
+    let first_claim = claim();
+    fs::write(source.join("large"), vec![1; 20 << 20]).unwrap();
+    in_new_fleet(|api| {
+        // The pass goes on after the command has stopped waiting.
+        run(api, &format!("{sync} --bwlimit 1K --timeout 1s"), 1, "");
+        wait_for(DEADLINE, "the new claim", || if claim() == first_claim { Err("the old one") } else { Ok(()) });
+    });
+    fs::remove_file(source.join("large")).unwrap();
+    in_new_fleet(|api| {
+        run(api, &sync, 0, "up to date");
+        assert_eq!(restored(api, &source.join("a"), ""), "first a");
+    });
+}
+
+// Promise: sync/successor
+#[test]
 fn each_source_of_a_shared_directory_inherits_its_own_restore_points() {
     let folder = tempfile::tempdir().unwrap();
     let [one, two, disk] = ["one", "two", "disk"].map(|path| folder.path().join(path));
@@ -123,4 +150,28 @@ fn a_new_fleet_inherits_the_restore_points_inside_a_whole_bucket() {
         sync(api, " --keep 0");
         assert_eq!(minio.keys("whole"), ["b", "c"]);
     });
+}
+
+// Promise: sync/successor
+#[test]
+fn a_source_that_keeps_nothing_leaves_the_kept_files_of_another_in_a_whole_bucket() {
+    let folder = tempfile::tempdir().unwrap();
+    let minio = Minio::start();
+    minio.create_bucket("whole");
+    let [one, two] = ["one", "two"].map(|path| folder.path().join(path));
+    fill(&one, &["a"]);
+    fill(&two, &["b"]);
+    let sync = |api: &Api, source: &Path, flags: &str| {
+        let mut command = api.command();
+        command.envs([("AWS_ACCESS_KEY_ID", &minio.access_key), ("AWS_SECRET_ACCESS_KEY", &minio.secret_key)]);
+        command.arg("sync").arg(source).args(["--to", "s3://whole", "--endpoint-url", &minio.endpoint]);
+        let output = command.args(flags.split(' ')).output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+    };
+    let first_fleet = Up::start(1, &["a"]);
+    sync(&first_fleet.api, &one, "--no-delete");
+    fs::write(one.join("a"), "second a").unwrap();
+    sync(&first_fleet.api, &one, "--no-delete");
+    in_new_fleet(|api| sync(api, &two, "--no-delete --keep 0"));
+    run(&first_fleet.api, "dataset cat one@1:a", 0, "first a");
 }

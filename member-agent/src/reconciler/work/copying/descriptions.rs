@@ -54,6 +54,8 @@ impl CopyTasks {
     }
 
     /// Reads the last description that `owner` has written for the pass's target, and sends its manifests to the hub.
+    ///
+    /// An owner whose first pass was interrupted has written none. The one that it inherited from is then still there.
     async fn read_predecessor(
         &self,
         work: &MigrateWork,
@@ -67,7 +69,11 @@ impl CopyTasks {
         let scratch = self.core.blocks.scratch()?;
         let store = BlockStore::open(scratch.path())?;
         let read = async {
-            let Some(series) = description::newest(&storage, &token.claim, owner).await? else { return Ok(None) };
+            let mut series = description::newest(&storage, &token.claim, owner).await?;
+            if series.is_none() {
+                series = description::newest_of_others(&storage, &token.claim).await?;
+            }
+            let Some(series) = series else { return Ok(None) };
             description::read(&storage, &description::key(&token.claim.path), &series, &store).await.map(Some)
         };
         let stored = match Box::pin(read).await {
