@@ -66,6 +66,22 @@ fn neither_kubectl_nor_an_expiry_drops_the_last_cache() {
     api.kubectl(&["delete", "placement", "kept"]).unwrap();
 }
 
+// Promise: clusters/last-cache
+#[test]
+fn neither_a_label_nor_a_drain_drops_the_cache_of_a_source_that_has_just_vanished() {
+    for change in ["cluster label a gpu-", "cluster drain a"] {
+        let (up, source) = fleet();
+        let api = &up.api;
+        run(api, "cluster label a gpu=yes", 0, "");
+        run(api, "placement create hot --dataset d --cluster-selector gpu=yes --wait", 0, "");
+        api.wait_until("dataset", "d", "/status", |status| status.to_string().contains("cachedIn"));
+        fs::remove_dir_all(source).unwrap();
+        run(api, change, 0, "");
+        api.wait_until("dataset", "d", "/status", |status| status.to_string().contains("SourceUnreadable"));
+        assert_kubectl_refuses(api, "dataset", "d", "d@1 (2 files, 10 B, in the cache of a)");
+    }
+}
+
 // Promise: protection/belongings
 #[test]
 fn a_new_dataset_inherits_no_cache_rule_or_follower_of_a_deleted_one() {

@@ -58,13 +58,12 @@ pub(crate) fn find_last_copies(inputs: &Inputs<'_>, routes: &Routes<'_>, next: &
 pub(crate) fn confirm_sources(inputs: &Inputs<'_>, routes: &Routes<'_>, next: &mut Plan) {
     let status = &mut next.status;
     let placed_versions = Placed { current: status.version, pinned: &status.placed_versions };
-    let has_expired = inputs.placements.iter().any(|(placement, _)| placement.is_expired());
     for version in &mut status.versions {
-        // A scan is needed for a cached version that no Placement keeps whole and no copy has, if it is tagged, or if
-        // its Placement is still there. The API has the sources scanned when a user deletes a Placement.
+        // A scan is needed for a cached version that no Placement keeps whole and no copy has, if it is current or
+        // tagged, or if a Placement still names it. Why the Placement has left the cache does not matter: labels,
+        // drains and failovers move Placements without passing a guard of the API.
         let is_named = status.placed_versions.values().any(|number| *number == version.number);
-        let is_wanted = (version.in_use && (is_named || !version.tags.is_empty()))
-            || (has_expired && version.number == status.version);
+        let is_wanted = version.number == status.version || (version.in_use && (is_named || !version.tags.is_empty()));
         let is_at_stake = is_wanted && !version.cached_in.is_empty();
         let has_copy = || {
             let holders = version.root.parse().map(|root| reads::sources(&routes.dataset, inputs.storages, root));

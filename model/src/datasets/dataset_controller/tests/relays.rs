@@ -253,6 +253,8 @@ fn a_cache_and_its_relay_outlast_the_placement_until_the_pods_have_ended() {
     assert!(!world.settle_in_b(&no_pods()).unwrap().released);
 
     world.placements.clear();
+    world.dataset.status = Some(world.plan().status);
+    world.dataset.status.as_mut().unwrap().scan.finish(String::new());
     let kept = world.settle_in_b(&ClaimedVersions::default()).unwrap();
     assert!(kept.released && kept.on_demand && kept.relayed.is_some(), "{kept:?}");
     assert_eq!((world.served_by("a").len(), &kept.notices[""].reason), (1, &Reason::NotPlaced));
@@ -354,4 +356,27 @@ fn narrowing_a_placement_to_some_paths_drops_no_file_before_a_scan() {
 
     assert!(kept.versions.iter().any(|version| version.number == 1 && version.paths.is_empty()), "{kept:?}");
     assert!(world.dataset.status.unwrap().scan.has_open_request());
+}
+
+// Promise: clusters/last-cache
+#[test]
+fn the_current_version_leaves_its_last_cache_only_after_a_scan() {
+    // The Placement loses its cluster, moves to another one, or no longer chooses the dataset.
+    for clusters in [Some(&[][..]), Some(&["c"][..]), None] {
+        let mut world = World::apart("pvc://claim", &["a", "b", "c"]);
+        world.settle_in_b(&no_pods());
+        assert!(!world.dataset.status.as_ref().unwrap().scan.has_open_request());
+
+        world.placements.clear();
+        if let Some(clusters) = clusters {
+            world.place_in(clusters);
+        }
+        assert!(world.settle_in_b(&no_pods()).is_some_and(|kept| !kept.on_demand), "{clusters:?}");
+
+        let scan = &mut world.dataset.status.as_mut().unwrap().scan;
+        assert!(scan.has_open_request());
+        scan.finish(String::new());
+        assert_eq!(world.settle_in_b(&no_pods()), None, "{clusters:?}");
+        assert!(!world.dataset.status.unwrap().scan.has_open_request());
+    }
 }
