@@ -82,6 +82,19 @@ fn neither_a_label_nor_a_drain_drops_the_cache_of_a_source_that_has_just_vanishe
     }
 }
 
+// Promise: clusters/last-cache
+#[test]
+fn an_edit_of_a_placement_scans_the_source_that_it_relies_on() {
+    let (up, source) = fleet();
+    let api = &up.api;
+    run(api, "placement create kept --dataset d@1 --cluster a --wait", 0, "");
+    fs::write(source.join("one"), "a later result").unwrap();
+    let follow = r#"{"spec":{"version":null}}"#;
+    let refusal = api.kubectl(&["patch", "placement", "kept", "--type=merge", "-p", follow]).unwrap_err();
+    assert!(refusal.contains("would lose the last copy of d@1"), "{refusal}");
+    assert_eq!(api.run("dataset cat d@1:one"), "first");
+}
+
 // Promise: protection/belongings
 #[test]
 fn a_new_dataset_inherits_no_cache_rule_or_follower_of_a_deleted_one() {

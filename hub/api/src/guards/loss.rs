@@ -75,7 +75,15 @@ pub(crate) async fn check_edit(
         if !loss::may_release(&old.spec, &new.spec) {
             return Ok(None);
         }
-        of_deletion(&state.objects, info, &[old.metadata]).await?
+        // A Placement that follows its dataset needs no scan here: the hub keeps its cache until one has ended.
+        let is_pinned = !old.spec.version.is_empty();
+        let leaving = [old.metadata];
+        let affected = of_deletion(&state.objects, info, &leaving).await?;
+        if is_pinned && !is_allowed && !request.dry_run && scan_sources(&state.objects, &affected).await? {
+            of_deletion(&state.objects, info, &leaving).await?
+        } else {
+            affected
+        }
     } else if (is::<AccessGrant>(info) && old["spec"] != new["spec"])
         || (is_relabelled && !grants::load(&state.objects).await?.is_open())
     {
