@@ -109,6 +109,10 @@ fn add_or_update_version(
             existing_version.lacks_manifest = false;
         }
         if is_newer {
+            // Displaced files may have become the dataset's own since.
+            if existing_version.is_displaced() {
+                existing_version.cause = described_version.cause;
+            }
             existing_version.replaced_time = described_version.replaced_time;
             existing_version.gaps = described_version.gaps.clone();
             existing_version.restore_point = described_version.restore_point.or(existing_version.restore_point);
@@ -154,7 +158,7 @@ pub(super) fn renew_restore_points(status: &mut DatasetStatus, description: &Des
 }
 
 /// Chooses the current version. Versions that a copy holds come first, and among them the one that the dataset is
-/// rolled back to, or else the latest.
+/// rolled back to, or else the latest. Displaced files were never the dataset's, and are not chosen.
 pub(super) fn choose_current(status: &mut DatasetStatus) {
     let rollback_number = status.rollback.as_ref().map(|rollback| rollback.version);
     let rank = |version: &&Version| {
@@ -163,11 +167,13 @@ pub(super) fn choose_current(status: &mut DatasetStatus) {
             is_readable,
             Some(version.number) == rollback_number,
             version.replaced_time.unwrap_or(Timestamp::MAX),
+            // Inherited versions are not numbered in the order of their times.
+            version.changed_time(),
             version.number,
         )
     };
-    let Some(best_version) = status.versions.iter().filter(|version| !version.lacks_manifest).max_by_key(rank).cloned()
-    else {
+    let candidates = status.versions.iter().filter(|version| !version.lacks_manifest && !version.is_displaced());
+    let Some(best_version) = candidates.max_by_key(rank).cloned() else {
         status.rollback = None;
         return;
     };

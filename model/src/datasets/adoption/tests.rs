@@ -6,7 +6,7 @@ use serde_json::json;
 use super::*;
 use crate::claim::TaggedVersion;
 use crate::kinds::StorageSpec;
-use crate::kinds::dataset::history::{RestorePoint, Version};
+use crate::kinds::dataset::history::{Cause, RestorePoint, Version};
 use crate::protocol::report::Inventory;
 
 const NOW: Timestamp = Timestamp::constant(1_000_000, 0);
@@ -203,4 +203,19 @@ fn a_restore_point_whose_time_has_passed_comes_back_with_its_full_time() {
     world.0.status.as_mut().unwrap().versions[0].restore_point = Some(point);
     let status = adopted("one", None, &described(&world)).status.unwrap();
     assert_eq!(status.versions[0].restore_point.unwrap().expiry(), Some(NOW + SignedDuration::from_secs(60)));
+}
+
+// Promise: sync/displaced
+#[test]
+fn displaced_and_inherited_versions_do_not_become_current() {
+    for cause in [Cause::Displaced, Cause::Restore] {
+        let (mut dataset, mut copy) = lost("one", 2);
+        let versions = &mut dataset.status.as_mut().unwrap().versions;
+        versions[1].time = NOW;
+        let time = if cause == Cause::Displaced { NOW } else { Timestamp::UNIX_EPOCH };
+        versions.push(Version { number: 3, root: root(3), cause, time, ..Version::default() });
+        copy.kept.push(root(3));
+        let status = adopted("one", None, &described(&(dataset, copy))).status.unwrap();
+        assert_eq!((status.version, status.root), (2, Some(root(2))), "{cause:?}");
+    }
 }

@@ -73,9 +73,14 @@ pub(crate) fn find(
         });
         Some(Followed { number, root: version.root.clone(), is_digested: version.digested, route, fallbacks, outdated })
     };
-    // After a rollback, the history has versions later than the current one. They must not be served.
-    let newest_reachable =
-        status.versions.iter().rev().filter(|version| version.number <= status.version).find_map(follow_if_reachable);
+    // After a rollback, the history has versions later than the current one. They must not be served, and
+    // neither must displaced files.
+    let newest_reachable = status
+        .versions
+        .iter()
+        .rev()
+        .filter(|version| version.number <= status.version && !version.is_displaced())
+        .find_map(follow_if_reachable);
     // If the dataset has no sources left, or their cluster is leaving, pods that use the current version can still read
     // the cached files, even if the cache is incomplete.
     let is_leaving = |source: &Source| source.cluster.as_ref().is_some_and(|owner| !routes.stays(owner));

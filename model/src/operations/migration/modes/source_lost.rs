@@ -350,14 +350,20 @@ fn reason_against(dataset: &Dataset, copy: &DatasetCopy) -> String {
 /// or with a tag. Returns a remark for the result message.
 fn keep_later_version(status: &mut DatasetStatus, new_current: &Version) -> String {
     let is_later = |version: &&Version| {
-        version.number != new_current.number && (version.number == status.version || version.time > new_current.time)
+        version.number != new_current.number
+            && !version.is_displaced()
+            && (version.number == status.version || version.time > new_current.time)
     };
     let storages_with = |version: &Version| -> Vec<&str> {
         let copies = status.homes.iter().filter(|copy| version.roots().any(|root| copy.holds_whole(root)));
         copies.map(|copy| copy.storage.as_str()).collect()
     };
-    let latest_copied_version =
-        status.versions.iter().rev().filter(is_later).find(|version| !storages_with(version).is_empty());
+    let latest_copied_version = status
+        .versions
+        .iter()
+        .filter(is_later)
+        .filter(|version| !storages_with(version).is_empty())
+        .max_by_key(|version| status.recency(version));
     let Some((later_version, storages)) =
         latest_copied_version.map(|version| (version.clone(), storages_with(version).join(", ")))
     else {
