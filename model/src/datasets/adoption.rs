@@ -179,7 +179,11 @@ fn adopt_unknown(inputs: &Inputs<'_>, found_copy: &FoundCopy) -> Result<(Adoptio
         _ => return Err("its description is that of another path".to_owned()),
     };
     let mut notes = Vec::from_iter(contents.warning.clone());
-    if let Some(claim) = found_copy.claim.as_ref().filter(|claim| claim.counter > description.copy.counter) {
+    if let Some(claim) = found_copy
+        .claim
+        .as_ref()
+        .filter(|claim| claim.counter > description.copy.counter || is_of_successor(claim, &description))
+    {
         follow_claim(&mut description, claim, &uri, &mut notes);
     }
 
@@ -249,6 +253,15 @@ fn adopt_unknown(inputs: &Inputs<'_>, found_copy: &FoundCopy) -> Result<(Adoptio
         ..Adoption::skipped(found_copy, String::new())
     };
     Ok((adoption, dataset))
+}
+
+/// Whether the claim is that of a sync which has continued the described mirror for another dataset or fleet, and has
+/// not described it yet. Its counter began anew, and cannot be compared with the description's.
+fn is_of_successor(claim: &Claim, description: &Description) -> bool {
+    description.copy.mirror
+        && claim.changed_at > 0
+        && claim.copy != description.copy.operation
+        && claim.changed_time.is_none_or(|time| time >= description.time.as_millisecond())
 }
 
 /// Updates a description from a claim that is newer: adds the claim's tags, and records whether the copy is the
@@ -395,7 +408,7 @@ fn new_copy_record(
         let path = record.keeping.damaged.get(&version.root);
         notes.extend(path.map(|path| format!("it lacks files of {}, such as {path:?}", kept::label(version))));
     }
-    if claim.is_some_and(|claim| claim.changed_at > described_copy.counter) {
+    if claim.is_some_and(|claim| claim.changed_at > described_copy.counter || is_of_successor(claim, description)) {
         // A pass has changed the copy since the description was written. If the described version is tagged or a
         // restore point, that pass has set aside the files that it replaced, so the copy still keeps the version.
         let is_kept = |version: &Version| {

@@ -219,3 +219,17 @@ fn displaced_and_inherited_versions_do_not_become_current() {
         assert_eq!((status.version, status.root), (2, Some(root(2))), "{cause:?}");
     }
 }
+
+// Promise: ownership/checks
+#[test]
+fn copy_that_another_fleet_began_to_change_is_incomplete() {
+    let mut found = described(&lost("one", 2));
+    contents(&mut found).description.copy.counter = 5;
+    for (copy, changed_time, state) in
+        [("one", NOW, "Ready"), ("other", NOW, "Incomplete"), ("other", Timestamp::UNIX_EPOCH, "Ready")]
+    {
+        let changed_time = Some(changed_time.as_millisecond());
+        found.claim = Some(Claim { copy: copy.into(), counter: 1, changed_at: 1, changed_time, ..Claim::default() });
+        assert_eq!(run("one", None, &found).0.state, state, "{copy} {changed_time:?}");
+    }
+}
