@@ -42,6 +42,11 @@ pub struct Candidate {
 }
 
 impl Candidate {
+    /// Whether the copy is the whole Storage.
+    pub fn fills_storage(&self) -> bool {
+        self.key == description::key("")
+    }
+
     /// Reads the copy's claim of ownership, if it has a valid one. Returns it with the copy's descriptions (`Series`),
     /// of which the one most likely to belong to the claim comes first.
     pub async fn inspect(&self, storage: &Location) -> Result<(Option<Claim>, Vec<Series>), TransferError> {
@@ -88,8 +93,6 @@ pub async fn candidates(storage: &Location) -> Result<Vec<Candidate>, TransferEr
         candidates_by_key.len() <= MAX_COPIES
     })
     .await?;
-    // A copy that fills its Storage has no claim to show that it has become a source since, so it is never adopted.
-    candidates_by_key.remove(&description::key(""));
     if candidates_by_key.len() > MAX_COPIES {
         return Err(storage.bad(format!("it has more than {MAX_COPIES} claims and descriptions")));
     }
@@ -234,5 +237,15 @@ mod tests {
             let why = check(&roots).unwrap_err();
             assert!(why.contains(expected), "{why}");
         }
+    }
+
+    #[tokio::test]
+    async fn description_of_a_copy_that_fills_its_storage_is_found() {
+        let folder = tempfile::tempdir().unwrap();
+        let series = folder.path().join(description::directory(&description::key(""))).join("ab.1.1");
+        std::fs::create_dir_all(&series).unwrap();
+        std::fs::write(series.join("0"), "entry").unwrap();
+        let found = candidates(&Location::new(format!("file://{}", folder.path().display()))).await.unwrap();
+        assert_eq!(found.iter().map(Candidate::fills_storage).collect::<Vec<_>>(), [true]);
     }
 }

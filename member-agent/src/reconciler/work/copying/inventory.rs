@@ -141,6 +141,12 @@ impl Requests {
     ///
     /// A failure is returned as part of the result, so that the inventory continues.
     async fn inspect_copy(&self, storage: &Location, candidate: Candidate, dry_run: bool) -> FoundCopy {
+        // Such a copy has no claim to show that it has become a source since, so it is never adopted.
+        if candidate.fills_storage() {
+            let why = "a copy that fills its Storage cannot be adopted; its files can be read in place, and a sync to the \
+                       same target inherits its restore points";
+            return FoundCopy { path: "/".to_owned(), claim: None, contents: Err(why.to_owned()) };
+        }
         let path = candidate.path.clone().unwrap_or_else(|| format!("(description {})", candidate.key));
         let (mut claim, series) = match candidate.inspect(storage).await {
             Ok(claim_and_series) => claim_and_series,

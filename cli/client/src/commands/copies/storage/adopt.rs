@@ -82,7 +82,10 @@ pub(super) async fn run(client: &Client, Adopt { name, dry_run, output: form }: 
             ""
         };
         output::print(&if copies.is_empty() {
-            format!("storage \"{name}\" has no described copies; its --uri must be that of the Storage that made them")
+            format!(
+                "storage \"{name}\" has no described copies; its --uri must be that of the Storage that made them, and a \
+                 copy that fills its Storage cannot be adopted"
+            )
         } else {
             format!("storage \"{name}\": {adopted_copies} {verb}adopted, {known_count} known already{advice}")
         })?;
