@@ -11,10 +11,12 @@ use fluvial_base::manifest::RelativePath;
 use nix::errno::Errno;
 use nix::unistd::{AccessFlags, User, access, geteuid};
 
+use crate::access::mount_table::{MountLine, mounted_below};
 use crate::access::protected::real_path;
 use crate::backend::local::blocking;
 use crate::backend::objects::Objects;
 use crate::backend::{Reader, if_present};
+use crate::gate::claims;
 use crate::{Access, Location, TransferError};
 
 /// A source that can be read.
@@ -104,6 +106,15 @@ fn is_home(path: &Path) -> bool {
     std::env::var_os("HOME").map(PathBuf::from).into_iter().chain(of_account).any(|home| real_path(&home) == path)
 }
 
+/// Whether a folder is a mount point, and so must hold its own records. A bind mount may have its parent's device, so
+/// only the table of `mounts` shows it. A copy whose claim is in the parent already keeps its records there.
+fn holds_own_records(path: &Path, mounts: &[MountLine]) -> bool {
+    let has_claim_in_parent = path.parent().zip(path.file_name()).is_some_and(|(parent, name)| {
+        parent.join(DIRECTORY).join(claims::CLAIMS).join(name).join(claims::FILE).exists()
+    });
+    mounts.iter().any(|mount| mount.directory == path) && !has_claim_in_parent
+}
+
 /// Examines a target folder on this machine. Fails unless the folder, or its nearest existing ancestor, is a writable
 /// directory.
 fn folder(path: &Path) -> Result<Target, String> {
@@ -122,12 +133,13 @@ fn folder(path: &Path) -> Result<Target, String> {
         Err(error) => return Err(format!("{} is not writable: {}", nearest_existing.display(), error.desc())),
     }
     // Fluvial's records may go into the parent if the target is still to be created, or if the parent is writable and
-    // on the same disk. They never go into `/`, or beside a home directory.
+    // on the same disk. They never go into `/`, or beside a home directory or a mount point.
     let is_writable_on_same_disk = |parent: &Path| {
         writable(parent).is_ok()
             && parent.metadata().is_ok_and(|parent_metadata| parent_metadata.dev() == nearest_metadata.dev())
     };
-    let parent = path.parent().filter(|parent| parent.parent().is_some() && !is_home(path));
+    let stands_alone = is_home(path) || (!is_file && holds_own_records(path, &mounted_below(path).unwrap_or_default()));
+    let parent = path.parent().filter(|parent| parent.parent().is_some() && !stands_alone);
     let may_use_parent = parent.is_some_and(|parent| nearest_existing != path || is_writable_on_same_disk(parent));
     Ok(Target { is_file, may_be_file: nearest_existing != path, may_use_parent })
 }
@@ -135,6 +147,20 @@ fn folder(path: &Path) -> Result<Target, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::access::mount_table::listed_below;
+
+    #[test]
+    fn bind_mount_holds_its_own_records_unless_its_parent_has_its_claim() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("bound");
+        let mounts = listed_below(&format!("36 35 8:1 /data {} rw - ext4 /dev/sda1 rw", path.display()), &path);
+        assert!(holds_own_records(&path, &mounts));
+        assert!(!holds_own_records(directory.path(), &mounts));
+        let claim_directory = directory.path().join(DIRECTORY).join(claims::CLAIMS).join("bound");
+        std::fs::create_dir_all(&claim_directory).unwrap();
+        std::fs::write(claim_directory.join(claims::FILE), "{}").unwrap();
+        assert!(!holds_own_records(&path, &mounts));
+    }
 
     #[tokio::test]
     async fn folders_are_examined_without_creating_anything() {
