@@ -127,7 +127,8 @@ impl Dataset {
         // The files that a failed pass leaves behind are not a version, but the copy may have kept the previous
         // version.
         let latest_version_in = |copy: &DatasetCopy| {
-            let kept_versions = status.versions.iter().filter(|version| copy.has_files_of(version));
+            let kept_versions =
+                status.versions.iter().filter(|version| copy.has_files_of(version) && !version.is_displaced());
             status.version_of(&copy.root).or_else(|| kept_versions.max_by_key(|version| status.recency(version)))
         };
         let usable_copies = self.distinct_copies().into_iter().filter(is_usable);

@@ -45,7 +45,8 @@ fn choose(state: &State<'_>, chosen_storages: &[String]) -> Option<Version> {
     if candidates.is_empty() && !state.can_read_sources() {
         // The sources cannot be read, so fall back to any readable version: a new copy is better off with an earlier
         // version than with none. A copy that already has a later version is not synced back to the earlier one.
-        candidates.extend(status.versions.iter().filter(|version| state.is_readable(version)));
+        candidates
+            .extend(status.versions.iter().filter(|version| !version.is_displaced() && state.is_readable(version)));
     }
     candidates.into_iter().max_by_key(|version| status.recency(version)).cloned()
 }
