@@ -11,6 +11,7 @@ use axum::extract::{Path, RawQuery, State};
 use axum::http::Extensions;
 use fluvial_model::causes::chain;
 use fluvial_model::copies::versions::erasure::{self, MAX_ENTRIES, Refusal};
+use fluvial_model::file_report::{self, ReportedFile};
 use fluvial_model::kinds::dataset::history::Erasure;
 use fluvial_model::kinds::{DATA_GROUP, Dataset};
 use fluvial_model::manifest::{Built, PatchError, RelativePath, Root, patch, removal};
@@ -66,10 +67,16 @@ pub(crate) async fn erase(
     if erasure::roots(status).iter().any(|root| !roots.contains(root)) {
         return Err(concurrent_change_error());
     }
-    let outcome = erasure::erase(status, &path, &rewritten_manifests).map_err(|refusal| {
+    let refusal_error = |refusal: Refusal| {
         let message = format!("{:?} is not erased from dataset \"{name}\": {refusal}", path.as_str());
         if matches!(refusal, Refusal::Busy(_)) { retry_error(message) } else { ApiError::NotNow { message } }
-    })?;
+    };
+    let outcome = erasure::erase(status, &path, &rewritten_manifests).map_err(refusal_error)?;
+    for (uri, report) in erasure::reports_of_extra_files(&dataset) {
+        if let Some(entry) = find_left_in_copy(&state, report, &path).await? {
+            return Err(refusal_error(Refusal::LeftInCopy { uri, entry }));
+        }
+    }
     if !is_dry_run {
         let action = AuditAction::of_fleet("delete", "datasets/versions", &name);
         let action = AuditAction { api_group: DATA_GROUP.to_owned(), namespace: namespace.clone(), ..action };
@@ -80,6 +87,23 @@ pub(crate) async fn erase(
         }
     }
     Ok(Json(outcome))
+}
+
+/// The first entry in the report of a copy's last pass which shows that the copy may still have `path`.
+async fn find_left_in_copy(state: &RoutesState, report: Root, path: &RelativePath) -> Result<Option<String>, ApiError> {
+    let get = state.blocks.getter();
+    let path = path.clone();
+    let found = reading(state, move || {
+        for line in file_report::read(report, &get) {
+            if let Ok(row) = serde_json::from_str::<ReportedFile>(&line?)
+                && erasure::is_left_in_copy(&row, &path)
+            {
+                return Ok(Some(row.path));
+            }
+        }
+        Ok(None)
+    });
+    found.await
 }
 
 /// Builds a copy of the manifest `root` without `path`, and returns it with its new blocks. Returns `None` if the

@@ -12,8 +12,9 @@ use thiserror::Error;
 
 use crate::copies::claims::Hold;
 use crate::copies::kept;
+use crate::file_report::{FileReason, ReportedFile};
 use crate::kinds::dataset::history::{ErasedVersion, Erasure, Gap, Version, listing_hash};
-use crate::kinds::{CopyState, DatasetCopy, DatasetStatus};
+use crate::kinds::{CopyState, Dataset, DatasetCopy, DatasetStatus};
 use crate::manifest::{Built, RelativePath, Root};
 
 /// The most entries that one request erases from a version.
@@ -26,6 +27,8 @@ pub enum Refusal {
     AtSource,
     #[error("the copy in {0} still has it among its own files: sync that copy or remove it")]
     InCopy(String),
+    #[error("the last sync left {entry:?} in the copy {uri}: delete it there, and sync that copy again")]
+    LeftInCopy { uri: String, entry: String },
     #[error("version {0} has it and is in use: end its mounts, placements and jobs, or its rollback")]
     InUse(u64),
     #[error("{0}")]
@@ -42,6 +45,31 @@ pub fn roots(status: &DatasetStatus) -> Vec<Root> {
     roots.sort();
     roots.dedup();
     roots.into_iter().filter_map(|root| root.parse().ok()).collect()
+}
+
+/// The URI and the last pass's report of each copy that has files outside its manifest, because a filter or `noDelete`
+/// has left them there, or others have written them. An erasure must search these reports with [`is_left_in_copy`].
+pub fn reports_of_extra_files(dataset: &Dataset) -> Vec<(String, Root)> {
+    let copies = dataset.status.iter().flat_map(|status| &status.homes);
+    copies
+        .filter(|copy| copy.state != CopyState::Removing && !dataset.has_source_in(copy))
+        .filter_map(|copy| {
+            let account = copy.account.as_ref()?;
+            let extra_files = account.counts.excluded + account.counts.foreign + account.counts.retained;
+            let report = account.rows_root.parse::<Root>().ok().filter(|_| extra_files > 0)?;
+            Some((copy.uri.clone(), report))
+        })
+        .collect()
+}
+
+/// Whether a row of a pass's report says that the copy may still have `path`, or a part of it. The row of a directory
+/// stands for everything in it.
+pub fn is_left_in_copy(row: &ReportedFile, path: &RelativePath) -> bool {
+    let is_within = |inner: &str, outer: &str| {
+        inner.strip_prefix(outer).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+    };
+    matches!(row.reason, FileReason::Excluded | FileReason::Foreign | FileReason::Retained | FileReason::Refused)
+        && (is_within(&row.path, path.as_str()) || is_within(path.as_str(), &row.path))
 }
 
 /// Erases `path` from the dataset's history, by replacing manifests with those in `rewritten`. That map has a manifest
@@ -206,6 +234,16 @@ mod tests {
         assert_eq!(["1", "v2", "1970-01-01T00:00:15", "1970-01-01T00:00:25"].map(number), [1, 3, 1, 3]);
         assert!(status.versions.iter().all(|version| status.homes[0].supplies(version)));
         assert!(rewritten.keys().all(|old| !status.has_root(old) && !status.homes[0].kept.contains(old)));
+    }
+
+    // Promise: protection/erase
+    #[test]
+    fn a_row_for_the_path_or_above_or_below_it_shows_that_a_copy_has_it() {
+        let path = RelativePath::parse("a/b").unwrap();
+        let is_left = |name: &str, reason| is_left_in_copy(&ReportedFile::new(name, reason, ""), &path);
+        let found = ["a", "a/b", "a/b/c", "a/bc", "a/c"].map(|name| is_left(name, FileReason::Retained));
+        assert_eq!(found, [true, true, true, false, false]);
+        assert!(!is_left("a/b", FileReason::Removed));
     }
 
     // Promise: protection/erase

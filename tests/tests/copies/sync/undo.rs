@@ -299,3 +299,19 @@ fn a_file_that_is_synced_under_another_name_is_restored_under_its_own() {
     run(api, &format!("restore {}", file.display()), 0, "");
     assert_eq!(read(file), "second");
 }
+
+// Promise: protection/erase
+#[test]
+fn a_file_that_a_sync_has_left_in_the_copy_is_not_called_erased() {
+    let up = Up::start(1, &["a"]);
+    let api = &up.api;
+    let source = small_dataset(api, up.folder());
+    let sync = "sync d --to one --wait --no-delete";
+    run(api, sync, 0, "verified 10 files");
+    fs::remove_file(source.join("1")).unwrap();
+    run(api, sync, 0, "");
+    run(api, "dataset versions d:1 --erase", 1, "delete it there");
+    fs::remove_file(up.folder().join("one/d/1")).unwrap();
+    run(api, sync, 0, "");
+    run(api, "dataset versions d:1 --erase", 0, "is erased");
+}
