@@ -315,3 +315,25 @@ fn a_file_that_a_sync_has_left_in_the_copy_is_not_called_erased() {
     run(api, sync, 0, "");
     run(api, "dataset versions d:1 --erase", 0, "is erased");
 }
+
+// Promise: protection/erase
+#[test]
+fn an_erasure_fails_while_another_dataset_keeps_the_file_as_displaced() {
+    let up = Up::start(1, &["a"]);
+    let api = &up.api;
+    let copy = up.folder().join("disk/both");
+    let sync = |name: &str| {
+        run(api, &format!("sync {} --to {} --no-delete", up.folder().join(name).display(), copy.display()), 0, "");
+    };
+    for name in ["first", "second"] {
+        let source = up.folder().join(name);
+        fs::create_dir(&source).unwrap();
+        fs::write(source.join(name), name).unwrap();
+        fs::write(source.join("secret"), name).unwrap();
+        sync(name);
+    }
+    fs::remove_file(up.folder().join("first/secret")).unwrap();
+    fs::remove_file(copy.join("secret")).unwrap();
+    sync("first");
+    run(api, "dataset versions first:secret --erase", 1, "still keeps it as second@2");
+}

@@ -187,6 +187,7 @@ impl FileHistory<'_> {
         if !arguments.dry_run {
             self.wait_for_copies(deadline).await?;
         }
+        Box::pin(self.check_other_datasets(arguments.dry_run)).await?;
 
         // Report which versions and copies are affected.
         if erasure.versions.is_empty() {
@@ -209,6 +210,56 @@ impl FileHistory<'_> {
             "note: this does not reach backups, caches, the same contents at other paths, earlier sources, or the old object \
              versions of a bucket"
         );
+        Ok(())
+    }
+
+    /// Warns of other datasets that share a source or a copy with this one, and have the path in their copies. Fails if
+    /// one of them has displaced the file from a shared copy, which then still has its bytes.
+    async fn check_other_datasets(&self, is_dry_run: bool) -> Result<()> {
+        let Self { client, namespace, name, file, .. } = *self;
+        let datasets = match objects::list::<Dataset>(client, namespace).await {
+            Err(error) if client::is_forbidden(&error) => {
+                eprintln!("warning: other datasets were not searched for {file:?}, because you may not list them");
+                return Ok(());
+            }
+            listed => listed?,
+        };
+        let Some(own) = datasets.iter().find(|dataset| dataset.metadata.name == name) else { return Ok(()) };
+        let own_copies = own.status.iter().flat_map(|status| &status.homes);
+        let own_places: Vec<_> = own_copies.filter_map(DatasetCopy::place).collect();
+        let own_sources: Vec<&String> = own.spec.mounts.iter().map(|mount| &mount.mount_point).collect();
+        for other in datasets.iter().filter(|dataset| dataset.metadata.name != name) {
+            let Some(status) = &other.status else { continue };
+            let other_name = other.metadata.name.as_str();
+            let history = FileHistory { client, namespace, name: other_name, file, output: Form::Table };
+            let shares_source = other.spec.mounts.iter().any(|mount| own_sources.contains(&&mount.mount_point));
+            for copy in &status.homes {
+                let is_shared = copy.place().is_some_and(|place| own_places.contains(&place));
+                if !is_shared && !shares_source {
+                    continue;
+                }
+                let mut has_path = false;
+                for version in &status.versions {
+                    if version.lacks_manifest || !copy.has_files_of(version) || !history.has(version.number).await? {
+                        continue;
+                    }
+                    has_path = true;
+                    ensure!(
+                        is_dry_run || !is_shared || !version.is_displaced(),
+                        "{file:?} has left the history of dataset \"{name}\", but {} still keeps it as {other_name}@{}: \
+                         erase {other_name}:{file} too, or sync that dataset there with --keep 0",
+                        copy.uri,
+                        version.number
+                    );
+                }
+                if has_path {
+                    eprintln!(
+                        "warning: dataset \"{other_name}\" also has {file:?}, in {}: erase {other_name}:{file} too",
+                        copy.uri
+                    );
+                }
+            }
+        }
         Ok(())
     }
 
