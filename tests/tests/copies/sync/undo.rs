@@ -337,3 +337,20 @@ fn an_erasure_fails_while_another_dataset_keeps_the_file_as_displaced() {
     sync("first");
     run(api, "dataset versions first:secret --erase", 1, "still keeps it as second@2");
 }
+
+// Promise: protection/erase
+#[test]
+fn erasing_the_last_kept_file_of_a_whole_bucket_ends() {
+    let up = Up::start(1, &["a"]);
+    let minio = Minio::start();
+    let api = &up.api;
+    let source = small_dataset(api, up.folder());
+    minio.create_bucket("whole");
+    api.s3_storage("cloud", "a", "whole", &minio);
+    let sync = "sync d --to cloud --path / --wait";
+    run(api, sync, 0, "verified 10 files");
+    fs::remove_file(source.join("1")).unwrap();
+    run(api, sync, 0, "");
+    run(api, "dataset versions d:1 --erase --timeout 60s", 0, "is erased");
+    assert_eq!(minio.keys("whole").len(), 9);
+}

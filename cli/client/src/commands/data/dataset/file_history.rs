@@ -280,12 +280,11 @@ impl FileHistory<'_> {
 
 /// Whether a copy still holds the erased file's contents, or a stored description that names the file.
 fn has_erased_data(copy: &DatasetCopy) -> bool {
+    // A copy that fills its Storage has a description only while it has kept files. The clean-up removes both.
+    let has_description = !copy.keeping.fills_storage || copy.kept_bytes > 0;
+    let description = copy.claim.description.as_ref().filter(|_| has_description);
     copy.keeping.needs_cleanup
-        || copy
-            .claim
-            .description
-            .as_ref()
-            .is_some_and(|description| description.series > 0 && description.written.is_none())
+        || description.is_some_and(|description| description.series > 0 && description.written.is_none())
 }
 
 /// Describes a version that an erasure changes: its number, its tags, and the version that it then equals, if any. The
