@@ -1170,6 +1170,13 @@ spec:
                           type: object
                           additionalProperties:
                             type: string
+                        foundDamaged:
+                          description: |-
+                            The roots in `damaged` whose loss a verification or a read has found. The others were already incomplete after
+                            a sync, which may have been unable to keep their files.
+                          type: array
+                          items:
+                            type: string
                         lacking:
                           description: |-
                             Records comparisons that need not be repeated. Each key is the root of a tagged version, and its value lists the

@@ -90,6 +90,20 @@ pub(crate) fn add(roots: &mut Vec<String>, root: &str) {
 pub(crate) fn retain(copy: &mut DatasetCopy, roots: &[String]) {
     copy.kept.retain(|root| roots.contains(root));
     copy.keeping.damaged.retain(|root, _| roots.contains(root));
+    copy.keeping.found_damaged.retain(|root| roots.contains(root));
+}
+
+/// Records that a verification or a read has not found the file `path` of the kept version `root` intact.
+pub(crate) fn note_damage(copy: &mut DatasetCopy, root: &str, path: &str) {
+    if copy.keeping.damaged.insert(root.to_owned(), path.to_owned()).is_none() {
+        add(&mut copy.keeping.found_damaged, root);
+    }
+}
+
+/// Records that a copy has all files of the kept version `root`.
+pub(crate) fn clear_damage(copy: &mut DatasetCopy, root: &str) {
+    copy.keeping.damaged.remove(root);
+    copy.keeping.found_damaged.retain(|other| other != root);
 }
 
 /// Records which kept versions an agent has found in a copy. A version that lacks a file is marked as damaged, but
@@ -114,7 +128,7 @@ pub(crate) fn note_lost_file_at(status: &mut DatasetStatus, sources: &[Endpoint]
         if copy.root == root && copy.state == CopyState::Ready && copy.keeping.pass.is_none() {
             copy_state::distrusted(copy);
         } else {
-            copy.keeping.damaged.insert(root.to_owned(), path.to_owned());
+            note_damage(copy, root, path);
         }
     }
 }

@@ -165,7 +165,11 @@ fn replace_root(copy: &mut DatasetCopy, path: &RelativePath, old: &String, new: 
         && !RelativePath::parse(&lost).is_ok_and(|lost| lost.strip_prefix(path).is_some())
     {
         copy.keeping.damaged.insert(new.to_owned(), lost);
+        if copy.keeping.found_damaged.contains(old) {
+            kept::add(&mut copy.keeping.found_damaged, new);
+        }
     }
+    copy.keeping.found_damaged.retain(|root| root != old);
     if copy.kept.contains(old) {
         copy.kept.retain(|root| root != old);
         kept::add(&mut copy.kept, new);

@@ -354,3 +354,25 @@ fn erasing_the_last_kept_file_of_a_whole_bucket_ends() {
     run(api, "dataset versions d:1 --erase --timeout 60s", 0, "is erased");
     assert_eq!(minio.keys("whole").len(), 9);
 }
+
+// Promise: sync/lost-files
+#[test]
+fn a_verification_names_a_damaged_restore_point() {
+    let up = Up::start(1, &["a"]);
+    let api = &up.api;
+    let source = small_dataset(api, up.folder());
+    run(api, "sync d --to one --wait", 0, "verified 10 files");
+    fs::write(source.join("1"), "edited once").unwrap();
+    run(api, "sync d --to one --wait", 0, "");
+    let entries = |directory: &Path| fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path());
+    let kept = up.folder().join("one/.fluvial-versions");
+    let area = entries(&kept).find(|area| area.file_name().unwrap().len() == 16).unwrap();
+    let saved = entries(&area).find(|path| path.is_file()).unwrap();
+    fs::remove_file(&saved).unwrap();
+    fs::write(&saved, "FILE 1").unwrap();
+    for _ in 0..2 {
+        run(api, "verify d", 1, "has lost files of version 1");
+    }
+    fs::write(&saved, "file 1").unwrap();
+    run(api, "verify d", 0, "is intact");
+}

@@ -180,7 +180,7 @@ fn finish(status: &DatasetStatus, copy: &mut DatasetCopy, task: &Maintenance, in
             failure = Some(format!("the previous copy lacks {path:?} of {version}, and stays while that is kept"));
         } else {
             kept::add(&mut copy.kept, root);
-            copy.keeping.damaged.remove(root);
+            kept::clear_damage(copy, root);
         }
     }
     failure

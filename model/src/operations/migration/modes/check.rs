@@ -104,7 +104,9 @@ fn finish_verification(
     message.extend(losses.iter().map(|loss| format!("; {loss}")));
     state.status.operation.notes = selected_copies
         .iter()
-        .flat_map(|dataset_copy| [describe_lack(dataset_copy), describe_unchecked(dataset_copy)])
+        .flat_map(|dataset_copy| {
+            [describe_lack(dataset_copy), describe_unchecked(dataset_copy), describe_incomplete(state, dataset_copy)]
+        })
         .flatten()
         .collect();
     let has_result = |result| checked_copies.iter().any(|copy| copy.result == result);
@@ -157,10 +159,23 @@ fn describe_unchecked(copy: &DatasetCopy) -> Option<String> {
     ))
 }
 
+/// Whether the kept version `root` is the restore point of a sync, and was already incomplete after a sync. It then
+/// lacks files that had no room or that others had removed from the copy, which no repair brings back.
+fn is_incomplete_since_sync(state: &State<'_>, copy: &DatasetCopy, root: &String) -> bool {
+    !copy.keeping.found_damaged.contains(root) && kept::is_only_for_undoing(&state.dataset_status, copy, root)
+}
+
+/// Returns a note if restore points of a copy are [incomplete since a sync](is_incomplete_since_sync).
+fn describe_incomplete(state: &State<'_>, copy: &DatasetCopy) -> Option<String> {
+    let roots: Vec<String> =
+        copy.keeping.damaged.keys().filter(|root| is_incomplete_since_sync(state, copy, root)).cloned().collect();
+    let versions = kept::describe(&state.dataset_status, &roots);
+    (!roots.is_empty()).then(|| format!("{} keeps only some of the files of {versions}", copy.uri))
+}
+
 /// A message that names the kept versions of a copy that have lost files. `None` if there are none.
 fn describe_loss(state: &State<'_>, dataset: &Dataset, copy: &DatasetCopy) -> Option<String> {
-    // The restore point of a sync lacks the files that others had removed from the copy, which no repair brings back.
-    let matters = |(root, _): &(&String, &String)| !kept::is_only_for_undoing(&state.dataset_status, copy, root);
+    let matters = |(root, _): &(&String, &String)| !is_incomplete_since_sync(state, copy, root);
     let (roots, paths): (Vec<String>, Vec<&String>) =
         copy.keeping.damaged.iter().filter(matters).map(|(root, path)| (root.clone(), path)).unzip();
     let path = paths.first()?;
@@ -394,11 +409,14 @@ pub(crate) fn record_result(state: &mut State<'_>, work: &MigrateWork, report: &
     if let Some(dataset_copy) = state.dataset_status.homes.iter_mut().find(is_checked) {
         let checked_versions =
             report.result.iter().flat_map(|result| &result.inventory).flat_map(|inventory| &inventory.versions);
-        for (root, missing_file) in checked_versions.filter(|(root, _)| dataset_copy.kept.contains(root)) {
+        for (root, missing_file) in checked_versions {
+            if !dataset_copy.kept.contains(root) {
+                continue;
+            }
             match missing_file {
-                Some(path) => dataset_copy.keeping.damaged.insert(root.clone(), path.clone()),
-                None => dataset_copy.keeping.damaged.remove(root),
-            };
+                Some(path) => kept::note_damage(dataset_copy, root, path),
+                None => kept::clear_damage(dataset_copy, root),
+            }
         }
         match (checked_copy.result, work.verify) {
             (CheckResult::Intact, MigrateVerify::ReadBack) => {

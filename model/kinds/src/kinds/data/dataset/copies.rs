@@ -236,6 +236,10 @@ pub struct KeepStatus {
     /// The roots of the kept versions that have lost files, each with the path of one lost file.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub damaged: BTreeMap<String, String>,
+    /// The roots in `damaged` whose loss a verification or a read has found. The others were already incomplete after
+    /// a sync, which may have been unable to keep their files.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub found_damaged: Vec<String>,
     /// Records comparisons that need not be repeated. Each key is the root of a tagged version, and its value lists the
     /// roots of this copy that were found to lack that version's files.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
