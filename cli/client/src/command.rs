@@ -55,8 +55,8 @@ pub enum Command {
     Migrate(migrate::Arguments),
     /// Make or update a verified copy of a folder, bucket or dataset.
     ///
-    /// Files that have left the source are removed from the copy, unless you pass --no-delete. Of earlier versions, only
-    /// tagged ones are kept; `fluvial protect` keeps restore points. The way back is the same command reversed.
+    /// Files that have left the source are removed from the copy, unless you pass --no-delete. What a sync replaces or
+    /// removes is kept for the time in --keep. The way back is the same command reversed.
     Sync(sync::Sync),
     /// List a folder, a bucket or a dataset.
     Ls(dataset::tree::Ls),
