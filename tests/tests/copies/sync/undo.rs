@@ -376,3 +376,33 @@ fn a_verification_names_a_damaged_restore_point() {
     fs::write(&saved, "file 1").unwrap();
     run(api, "verify d", 0, "is intact");
 }
+
+#[test]
+fn restore_follows_links_above_a_source_but_not_one_that_has_replaced_a_directory() {
+    let up = Up::start(1, &["a"]);
+    let api = &up.api;
+    let [source, copy, alias, got] = ["site", "disk/site", "alias", "got"].map(|path| up.folder().join(path));
+    for name in ["current", "v2"] {
+        fs::create_dir_all(source.join(name)).unwrap();
+        fs::write(source.join(name).join("x"), name).unwrap();
+    }
+    let sync = format!("sync {} --to {}", source.display(), copy.display());
+    run(api, &sync, 0, "");
+    fs::remove_dir_all(source.join("current")).unwrap();
+    std::os::unix::fs::symlink("v2", source.join("current")).unwrap();
+    std::os::unix::fs::symlink("site", &alias).unwrap();
+    run(api, &sync, 0, "");
+    fs::write(source.join("v2/x"), "not synced").unwrap();
+
+    for top in [&source, &copy, &alias] {
+        run(api, &format!("restore {}/current/x --at 1 --to {}", top.display(), got.display()), 0, "Restored");
+        assert_eq!(read(&got), "current");
+        fs::remove_file(&got).unwrap();
+    }
+    for flags in ["", " --at 1", " --at 1 --force"] {
+        run(api, &format!("restore {}/current/x{flags}", source.display()), 1, "current is no longer a directory");
+    }
+    assert_eq!(read(source.join("v2/x")), "not synced");
+    run(api, &format!("restore {}/v2/x --at 1 --force", alias.display()), 0, "Restored");
+    assert_eq!(read(source.join("v2/x")), "v2");
+}

@@ -1,15 +1,16 @@
 //! `fluvial restore PATH`: gets an earlier version of a file or directory back, by its own path or that of its copy.
 //!
-//! Invariants: nothing is overwritten without `--force`; no link is followed; nothing is written into a copy.
+//! Invariants: nothing is overwritten without `--force`; no link inside a source or a copy is followed;
+//! nothing is written into a copy.
 
 use std::io::ErrorKind;
-use std::path::{Path, PathBuf};
+use std::path::{Component, Path, PathBuf};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use fluvial_kinds::kinds::dataset::history::{Version, VersionInfo};
 use fluvial_kinds::kinds::{Cluster, Dataset};
 use fluvial_kinds::locations::{Holder, holders};
-use fluvial_kinds::uri::redacted;
+use fluvial_kinds::uri::{Uri, redacted};
 use kube::Client;
 
 use super::common::path;
@@ -31,34 +32,89 @@ pub(crate) struct Request<'a> {
     pub dry_run: bool,
 }
 
-/// The datasets that contain the requested path or URI, and its real path if it is on this machine.
+/// The maximum number of symbolic links that are followed in one path, as in Linux.
+const MAX_LINKS: usize = 40;
+
+/// A dataset that contains the requested path or URI.
 struct Located<'a> {
-    holders: Vec<Holder<'a>>,
+    holder: Holder<'a>,
+    /// The path, if it is on this machine. Only the links above the source or the copy are resolved.
     local: Option<PathBuf>,
+}
+
+/// Resolves the symbolic links of the absolute `path` one at a time. Returns a real folder and the rest of the path for
+/// each link, where the rest begins with that link, and finally the real path with an empty rest.
+fn resolution_steps(path: &Path) -> Result<Vec<(PathBuf, PathBuf)>> {
+    let mut steps = Vec::new();
+    let mut real = PathBuf::new();
+    let mut pending = path.to_owned();
+    let mut followed = 0;
+    while let Some(part) = pending.components().next() {
+        let mut rest: PathBuf = pending.components().skip(1).collect();
+        if part == Component::ParentDir {
+            real.pop();
+        } else if followed < MAX_LINKS && real.join(part).is_symlink() {
+            followed += 1;
+            // A path that goes up again names nothing below the link.
+            if !rest.components().any(|later| later == Component::ParentDir) {
+                steps.push((real.clone(), pending.clone()));
+            }
+            let link = real.join(part);
+            let target = link.read_link().with_context(|| format!("reading the link {}", link.display()))?;
+            rest = target.components().chain(rest.components()).collect();
+        } else if part != Component::CurDir {
+            real.push(part);
+        }
+        pending = rest;
+    }
+    steps.push((real, PathBuf::new()));
+    Ok(steps)
 }
 
 /// Finds the datasets whose source or copy contains `place`, which is a local path or a URI.
 ///
 /// `remote_clusters` names the clusters on other machines. Their folders do not count, even if they have the same path.
-fn locate<'a>(datasets: &'a [Dataset], place: &str, remote_clusters: &[&str]) -> Result<Located<'a>> {
+fn locate<'a>(datasets: &'a [Dataset], place: &str, remote_clusters: &[&str]) -> Result<Vec<Located<'a>>> {
     let parsed_place = location::parse(place);
-    // Parsing a location resolves symbolic links and rejects some names. For a link or such a name, look up the nearest
-    // folder above it instead, and append the rest of the path.
-    let path = Path::new(place);
-    let needs_folder = !place.contains("://") && (path.is_symlink() || parsed_place.is_err());
-    let split_at_folder =
-        |folder: &Path| Some((location::parse(folder.to_str()?).ok()?, path.strip_prefix(folder).ok()?));
-    if needs_folder && let Some((folder, relative_path)) = path.ancestors().skip(1).find_map(split_at_folder) {
-        let mut holders = holders(datasets, &folder, remote_clusters);
-        for holder in &mut holders {
-            holder.path = Path::new(&holder.path).join(relative_path).display().to_string();
+    let path = match (place.split_once("://"), &parsed_place) {
+        (None, _) => place,
+        (Some((_, path)), Ok(uri)) if uri.is_folder() => path,
+        _ => {
+            let holders = holders(datasets, &parsed_place?, remote_clusters);
+            return Ok(holders.into_iter().map(|holder| Located { holder, local: None }).collect());
         }
-        if !holders.is_empty() {
-            return Ok(Located { holders, local: Some(Path::new(folder.path()).join(relative_path)) });
+    };
+    let absolute_path = std::path::absolute(path).with_context(|| format!("finding the path {path:?}"))?;
+    let mut located: Vec<Located<'a>> = Vec::new();
+    for (real, rest) in resolution_steps(&absolute_path)? {
+        let local: PathBuf = real.components().chain(rest.components()).collect();
+        // A URI cannot have every name. For such a name, look up the nearest folder above it, and append the rest.
+        let split_at_folder = |folder: &Path| {
+            Some((Uri::parse(&format!("file://{}", folder.to_str()?)).ok()?, local.strip_prefix(folder).ok()?))
+        };
+        let Some((folder, relative_path)) = real.ancestors().find_map(split_at_folder) else { continue };
+        let mut found = holders(datasets, &folder, remote_clusters);
+        // A source or copy that contains an earlier link has the path under the link's name, not under its target's.
+        found.retain(|new| {
+            !located.iter().any(|old| old.holder.dataset == new.dataset && old.holder.is_copy == new.is_copy)
+        });
+        for mut holder in found {
+            if !relative_path.as_os_str().is_empty() {
+                holder.path = Path::new(&holder.path).join(relative_path).display().to_string();
+            }
+            located.push(Located { holder, local: Some(local.clone()) });
         }
     }
-    let uri = parsed_place?;
-    Ok(Located { holders: holders(datasets, &uri, remote_clusters), local: uri.is_folder().then(|| uri.path().into()) })
+    if located.is_empty() {
+        parsed_place?;
+    }
+    Ok(located)
+}
+
+/// The outermost parent of a [`Located::local`] path that is a file or a link instead of a directory.
+fn obstacle(local_path: &Path) -> Option<&Path> {
+    let is_obstacle = |folder: &&Path| folder.symlink_metadata().is_ok_and(|metadata| !metadata.is_dir());
+    local_path.ancestors().skip(1).filter(is_obstacle).last()
 }
 
 /// Runs `fluvial restore PATH`: finds the datasets whose source or copy contains the path, and restores it from the
@@ -70,21 +126,22 @@ pub(crate) async fn run(client: &Client, namespace: &str, request: Request<'_>) 
     let remote_clusters: Vec<&str> = on_other_machines.map(|cluster| cluster.metadata.name.as_str()).collect();
     let datasets = objects::list::<Dataset>(client, namespace).await?;
     let typed_place = request.place.trim_end_matches('/');
-    let Located { holders, local: local_path } = locate(&datasets, typed_place, &remote_clusters)?;
-    let place = if local_path.is_some() { typed_place.to_owned() } else { redacted(typed_place) };
+    let located = locate(&datasets, typed_place, &remote_clusters)?;
+    let is_local = located.iter().any(|found| found.local.is_some());
+    let place = if is_local { typed_place.to_owned() } else { redacted(typed_place) };
     ensure!(
-        !holders.is_empty(),
+        !located.is_empty(),
         "{place} lies in no source or copy that this fleet knows, so it has no earlier versions; `fluvial sync` \
          fetches files from any place"
     );
     // A file that a sync has displaced at this very path comes first, because it exists nowhere else.
-    for Holder { dataset, path, .. } in holders.iter().filter(|holder| holder.is_copy) {
+    for Holder { dataset, path, .. } in located.iter().map(|found| &found.holder).filter(|holder| holder.is_copy) {
         let history = FileHistory { client, namespace, name: dataset, file: path, output: Form::Table };
         if let Some(version) = find_displaced(&history, request.at).await? {
             return restore(&history, &Request { place: &place, ..request }, None, &version).await;
         }
     }
-    for Holder { dataset, path, is_copy } in &holders {
+    for Located { holder: Holder { dataset, path, is_copy }, local: local_path } in &located {
         let history = FileHistory { client, namespace, name: dataset, file: path, output: Form::Table };
         // Only a path in a source may be restored in place. In a copy, the next sync would undo the change.
         let source_path = if *is_copy { None } else { local_path.as_deref() };
@@ -92,6 +149,15 @@ pub(crate) async fn run(client: &Client, namespace: &str, request: Request<'_>) 
         if let Some(version) = choose_version(&history, &request, local_path.as_deref(), *is_copy).await? {
             return restore(&history, &request, source_path, &version).await;
         }
+    }
+    if let Some(link) = located.iter().find_map(|found| obstacle(found.local.as_deref()?))
+        && let Ok(target) = link.read_link()
+    {
+        bail!(
+            "no version has {place}: {} is a link to {}, so name the path without the link",
+            link.display(),
+            target.display()
+        );
     }
     bail!("no version has {place}: it may be excluded, or was never there during a sync")
 }
@@ -140,7 +206,8 @@ async fn choose_version(
         );
         return require_readable(requested_version, place).map(Some);
     }
-    let existing_metadata = local_path.and_then(|local_path| local_path.symlink_metadata().ok());
+    let existing_metadata =
+        local_path.filter(|path| obstacle(path).is_none()).and_then(|path| path.symlink_metadata().ok());
     let is_in_source = !is_copy && existing_metadata.is_some();
     let may_exist = existing_metadata.is_some() || local_path.is_none();
     if is_in_source || (may_exist && history.was_replaced(&versions).await?) {
@@ -184,6 +251,12 @@ async fn restore(
     let Request { place, to, force, dry_run, .. } = *request;
     let Version { number, time, .. } = *version;
 
+    if to.is_none()
+        && let Some(obstacle) = source_path.and_then(obstacle)
+    {
+        bail!("{} is no longer a directory: name another place for {place} with --to", obstacle.display());
+    }
+
     // Choose the target. Without `--force`, an existing file stays, and the restored one is put beside it.
     let actual_path = source_path.unwrap_or(Path::new(place));
     let file_name = actual_path.file_name().and_then(|name| name.to_str()).unwrap_or(history.name);
@@ -197,12 +270,6 @@ async fn restore(
         None => source_path.and_then(Path::parent).unwrap_or(Path::new("")).join("."),
     };
     let is_in_place = source_path.is_some() && to.is_none() && !is_beside_existing;
-    if let Some(source_path) = source_path.filter(|_| is_in_place) {
-        let is_obstacle = |folder: &&Path| folder.symlink_metadata().is_ok() && !folder.is_dir();
-        if let Some(obstacle) = source_path.ancestors().skip(1).find(is_obstacle) {
-            bail!("{} is no longer a directory: name another place for {place} with --to", obstacle.display());
-        }
-    }
     if dry_run {
         let destination_text = if is_in_place { "in place".to_owned() } else { format!("to {}", target.display()) };
         return output::say(&[
