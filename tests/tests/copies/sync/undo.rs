@@ -406,3 +406,19 @@ fn restore_follows_links_above_a_source_but_not_one_that_has_replaced_a_director
     run(api, &format!("restore {}/v2/x --at 1 --force", alias.display()), 0, "Restored");
     assert_eq!(read(source.join("v2/x")), "v2");
 }
+
+#[test]
+fn restore_takes_the_last_version_among_all_datasets_of_a_source() {
+    let up = Up::start(1, &["a"]);
+    let api = &up.api;
+    let file = up.folder().join("db.sql");
+    for day in ["monday", "tuesday", "wednesday"] {
+        fs::write(&file, day).unwrap();
+        run(api, &format!("sync {} --to {}/disk/{day}.sql", file.display(), up.folder().display()), 0, "");
+    }
+    for flags in [String::new(), format!(" --at {}", jiff::Timestamp::now())] {
+        fs::remove_file(&file).unwrap();
+        run(api, &format!("restore {}{flags}", file.display()), 0, "Restored");
+        assert_eq!(read(&file), "wednesday");
+    }
+}

@@ -3,6 +3,7 @@
 //! Invariants: nothing is overwritten without `--force`; no link inside a source or a copy is followed;
 //! nothing is written into a copy.
 
+use std::fs::Metadata;
 use std::io::ErrorKind;
 use std::path::{Component, Path, PathBuf};
 
@@ -16,7 +17,7 @@ use kube::Client;
 use super::common::path;
 use super::copy;
 use super::file_history::FileHistory;
-use crate::client::{self, JSON};
+use crate::client::{self, Failure, JSON};
 use crate::output::{self, Form, Line, Tone};
 use crate::{location, objects};
 
@@ -118,7 +119,7 @@ fn obstacle(local_path: &Path) -> Option<&Path> {
 }
 
 /// Runs `fluvial restore PATH`: finds the datasets whose source or copy contains the path, and restores it from the
-/// first one that has it in some version.
+/// one that has the requested version.
 pub(crate) async fn run(client: &Client, namespace: &str, request: Request<'_>) -> Result<()> {
     let machine = fluvial_mount::machine::id();
     let clusters = objects::list_visible::<Cluster>(client).await?;
@@ -141,14 +142,11 @@ pub(crate) async fn run(client: &Client, namespace: &str, request: Request<'_>) 
             return restore(&history, &Request { place: &place, ..request }, None, &version).await;
         }
     }
-    for Located { holder: Holder { dataset, path, is_copy }, local: local_path } in &located {
-        let history = FileHistory { client, namespace, name: dataset, file: path, output: Form::Table };
+    let request = Request { place: &place, ..request };
+    if let Some(Choice { first, history, version }) = Box::pin(choose(client, namespace, &located, &request)).await? {
         // Only a path in a source may be restored in place. In a copy, the next sync would undo the change.
-        let source_path = if *is_copy { None } else { local_path.as_deref() };
-        let request = Request { place: &place, ..request };
-        if let Some(version) = choose_version(&history, &request, local_path.as_deref(), *is_copy).await? {
-            return restore(&history, &request, source_path, &version).await;
-        }
+        let source_path = if first.holder.is_copy { None } else { first.local.as_deref() };
+        return restore(&history, &request, source_path, &version).await;
     }
     if let Some(link) = located.iter().find_map(|found| obstacle(found.local.as_deref()?))
         && let Ok(target) = link.read_link()
@@ -179,52 +177,118 @@ const fn has_files(info: &VersionInfo) -> bool {
     info.readable || info.incomplete
 }
 
-/// Chooses the version to restore: the one that `--at` names, or else the newest readable one that has the path.
-/// Returns `None` if no version has it.
+/// The version to restore, and the dataset that has it.
+struct Choice<'a> {
+    /// The first dataset that has the path in any version. It decides whether the path counts as a source's or a copy's.
+    first: &'a Located<'a>,
+    history: FileHistory<'a>,
+    version: Version,
+}
+
+/// Chooses the version to restore: the one that `--at` names, or else the last one that a copy has. Returns `None` if no
+/// version has the path.
 ///
-/// `--at` is required for a path that exists in a source on this machine. In a copy or a bucket, it is required if the path
-/// has had other contents.
-async fn choose_version(
-    history: &FileHistory<'_>,
+/// One path may be in several datasets, such as those of syncs with different filters. The latest of their versions
+/// wins. Each dataset counts its own versions, so a number refers to the first dataset alone.
+async fn choose<'a>(
+    client: &'a Client,
+    namespace: &'a str,
+    located: &'a [Located<'a>],
     request: &Request<'_>,
-    local_path: Option<&Path>,
-    is_copy: bool,
-) -> Result<Option<Version>> {
-    let FileHistory { client, namespace, name, file, .. } = *history;
-    let place = request.place;
-    let mut versions = list_versions(client, namespace, name, None).await?;
-    // A number need not show a version's age: the dataset may have returned to it, or have inherited it.
-    versions.sort_by_key(|info| (info.current, info.version.changed_time()));
-    let Some(newest) = history.newest(&versions).await? else { return Ok(None) };
-    if let Some(at) = request.at {
-        let requested_version =
-            list_versions(client, namespace, name, Some(at)).await?.pop().context("the hub names no version")?;
-        let Version { number, time, .. } = requested_version.version;
-        ensure!(
-            history.has(number).await?,
-            "{place} is not in version {number} of {time:.0}; `fluvial dataset versions {name}:{file}` shows its history"
-        );
-        return require_readable(requested_version, place).map(Some);
+) -> Result<Option<Choice<'a>>> {
+    let is_number = request.at.is_some_and(|at| at.parse::<u64>().is_ok());
+    let mut first: Option<&Located<'_>> = None;
+    let mut candidates = Vec::new();
+    let mut refusal = None;
+    for found in located {
+        let Holder { dataset, path, .. } = &found.holder;
+        // A source that is a single file is also located as its dataset's root, which is a directory.
+        let is_other_path =
+            |first: &Located<'_>| first.local != found.local || first.holder.path.is_empty() != path.is_empty();
+        if first.is_some_and(|first| is_number || is_other_path(first)) {
+            continue;
+        }
+        let history = FileHistory { client, namespace, name: dataset, file: path, output: Form::Table };
+        let mut versions = list_versions(client, namespace, dataset, None).await?;
+        // A number need not show a version's age: the dataset may have returned to it, or have inherited it.
+        versions.sort_by_key(|info| (info.current, info.version.changed_time()));
+        let Some(newest) = history.newest(&versions).await? else { continue };
+        if first.is_none() && request.at.is_none() {
+            require_no_choice(&history, request.place, found, &versions).await?;
+        }
+        first = first.or(Some(found));
+
+        // The catalog may not know yet that the source has lost the path, so only a copy is sure to have it.
+        let is_gone = found.local.as_deref().is_some_and(|local| existing_metadata(local).is_none());
+        // Displaced files were never the source's, so they come last.
+        let preference = |info: &VersionInfo| {
+            let is_kept = !info.kept_in.is_empty() || info.incomplete;
+            request.at.is_none().then_some((has_files(info), !info.version.is_displaced(), is_kept || !is_gone))
+        };
+        let info = if let Some(at) = request.at {
+            match version_at(&history, request.place, at).await {
+                Ok(info) => info,
+                Err(error) if error.downcast_ref::<Failure>().is_some_and(Failure::is_transient) => return Err(error),
+                Err(error) => {
+                    refusal = refusal.or(Some(error));
+                    continue;
+                }
+            }
+        } else {
+            // The newest version that can still be read may be an older one that only an outdated copy has.
+            versions.retain(has_files);
+            versions.sort_by_key(preference);
+            history.newest(&versions).await?.unwrap_or(newest)
+        };
+        let rank = (preference(&info), info.version.changed_time());
+        candidates.push((rank, history, info));
     }
-    let existing_metadata =
-        local_path.filter(|path| obstacle(path).is_none()).and_then(|path| path.symlink_metadata().ok());
-    let is_in_source = !is_copy && existing_metadata.is_some();
-    let may_exist = existing_metadata.is_some() || local_path.is_none();
-    if is_in_source || (may_exist && history.was_replaced(&versions).await?) {
-        Box::pin(history.print(versions)).await?;
+    let best = candidates.into_iter().rev().max_by_key(|(rank, ..)| *rank);
+    let (Some(first), Some((_, history, info))) = (first, best) else { return refusal.map_or(Ok(None), Err) };
+    Ok(Some(Choice { first, history, version: require_readable(info, request.place)? }))
+}
+
+/// The version that `--at` names. Fails if it lacks the path.
+async fn version_at(history: &FileHistory<'_>, place: &str, at: &str) -> Result<VersionInfo> {
+    let FileHistory { client, namespace, name, file, .. } = *history;
+    let info = list_versions(client, namespace, name, Some(at)).await?.pop().context("the hub names no version")?;
+    let Version { number, time, .. } = info.version;
+    ensure!(
+        history.has(number).await?,
+        "{place} is not in version {number} of {time:.0}; `fluvial dataset versions {name}:{file}` shows its history"
+    );
+    Ok(info)
+}
+
+/// The metadata of a [`Located::local`] path, if it exists and does not lead through a link.
+fn existing_metadata(local_path: &Path) -> Option<Metadata> {
+    local_path.symlink_metadata().ok().filter(|_| obstacle(local_path).is_none())
+}
+
+/// Prints the path's history and fails if the user has to choose a version with `--at`.
+///
+/// That is so for a path that exists in a source on this machine. In a copy or a bucket, it is so if the path has had
+/// other contents.
+async fn require_no_choice(
+    history: &FileHistory<'_>,
+    place: &str,
+    located: &Located<'_>,
+    versions: &[VersionInfo],
+) -> Result<()> {
+    let FileHistory { name, file, .. } = *history;
+    let metadata = located.local.as_deref().and_then(existing_metadata);
+    let is_in_source = !located.holder.is_copy && metadata.is_some();
+    let may_exist = metadata.is_some() || located.local.is_none();
+    if is_in_source || (may_exist && history.was_replaced(versions).await?) {
+        Box::pin(history.print(versions.to_vec())).await?;
         let folder = Path::new(place).parent().unwrap_or(Path::new(place)).display();
         let refill_advice =
             format!("; `fluvial dataset cp {name}@1:{file} {folder} --skip-existing` adds only what it lacks");
-        let is_source_folder = is_in_source && existing_metadata.is_some_and(|metadata| metadata.is_dir());
+        let is_source_folder = is_in_source && metadata.is_some_and(|metadata| metadata.is_dir());
         let advice = if is_source_folder { refill_advice.as_str() } else { "" };
         bail!("{place} exists: choose one of its versions with --at, as in `--at yesterday` or `--at 1`{advice}");
     }
-    // Prefer the newest version whose files can still be read. It may be an older one that only an outdated copy still
-    // has.
-    let mut readable_versions: Vec<VersionInfo> = versions.into_iter().filter(has_files).collect();
-    // Displaced files were never the source's, so they come last.
-    readable_versions.sort_by_key(|info| !info.version.is_displaced());
-    require_readable(history.newest(&readable_versions).await?.unwrap_or(newest), place).map(Some)
+    Ok(())
 }
 
 /// Returns the version if its files can still be read, and otherwise an error that says so.
