@@ -422,3 +422,21 @@ fn restore_takes_the_last_version_among_all_datasets_of_a_source() {
         assert_eq!(read(&file), "wednesday");
     }
 }
+
+#[test]
+fn restore_says_if_a_file_was_displaced_or_its_disk_is_absent() {
+    let up = Up::start(1, &["a"]);
+    let api = &up.api;
+    let [one, two, latest] = ["one.sql", "two.sql", "disk/latest.sql"].map(|path| up.folder().join(path));
+    for (file, contents) in [(&one, "first"), (&two, "second")] {
+        fs::write(file, contents).unwrap();
+        run(api, &format!("sync {} --to {}", file.display(), latest.display()), 0, "");
+        fs::remove_file(file).unwrap();
+    }
+    run(api, &format!("restore {}", one.display()), 1, "fluvial dataset cp two-sql@2:latest.sql");
+    run(api, &format!("dataset cp two-sql@2:latest.sql {}", one.display()), 0, "");
+    assert_eq!(read(one), "first");
+
+    fs::rename(up.folder().join("disk"), up.folder().join("unmounted")).unwrap();
+    run(api, &format!("restore {}", two.display()), 1, "if the disk is not mounted");
+}

@@ -149,6 +149,20 @@ impl FileHistory<'_> {
         Ok(self.entry(version).await?.is_object())
     }
 
+    /// Whether the file in `version` is the one that `other` has in `other_version`: by their digests if both have one,
+    /// and otherwise by their sizes and times.
+    pub(super) async fn has_same_file(
+        &self,
+        version: u64,
+        other: &FileHistory<'_>,
+        other_version: u64,
+    ) -> Result<bool> {
+        let (own, theirs) = (self.entry(version).await?, other.entry(other_version).await?);
+        let has_digests = own["digest"].is_string() && theirs["digest"].is_string();
+        let key = if has_digests { "digest" } else { "mtime" };
+        Ok(own["size"].is_u64() && own["size"] == theirs["size"] && own[key] == theirs[key])
+    }
+
     /// The listing entry of the path in the version `number`, or JSON null if that version lacks the path.
     async fn entry(&self, number: u64) -> Result<Value> {
         let url = format!("{}/tree", path(self.namespace, self.name)?);

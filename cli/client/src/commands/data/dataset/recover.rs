@@ -146,7 +146,13 @@ pub(crate) async fn run(client: &Client, namespace: &str, request: Request<'_>) 
     if let Some(Choice { first, history, version }) = Box::pin(choose(client, namespace, &located, &request)).await? {
         // Only a path in a source may be restored in place. In a copy, the next sync would undo the change.
         let source_path = if first.holder.is_copy { None } else { first.local.as_deref() };
-        return restore(&history, &request, source_path, &version).await;
+        let Err(error) = restore(&history, &request, source_path, &version).await else { return Ok(()) };
+        if error.downcast_ref::<Failure>().is_some_and(|failure| failure.code() == Some(409))
+            && let Ok(Some(cause)) = Box::pin(explain_loss(&history, version.number, &datasets, &remote_clusters)).await
+        {
+            bail!("{place} could not be restored: {cause}");
+        }
+        return Err(error);
     }
     if let Some(link) = located.iter().find_map(|found| obstacle(found.local.as_deref()?))
         && let Ok(target) = link.read_link()
@@ -158,6 +164,48 @@ pub(crate) async fn run(client: &Client, namespace: &str, request: Request<'_>) 
         );
     }
     bail!("no version has {place}: it may be excluded, or was never there during a sync")
+}
+
+/// Looks for a reason other than damage why no copy could serve the file in the version `number`: the sync of another
+/// dataset has displaced it, or the copies' folders are absent.
+async fn explain_loss(
+    history: &FileHistory<'_>,
+    number: u64,
+    datasets: &[Dataset],
+    remote_clusters: &[&str],
+) -> Result<Option<String>> {
+    let own_dataset = datasets.iter().find(|dataset| dataset.metadata.name == history.name);
+    let Some(status) = own_dataset.and_then(|dataset| dataset.status.as_ref()) else { return Ok(None) };
+    let mut absent_folders = Vec::new();
+    for home in &status.homes {
+        let root = Uri::parse(&home.uri)?;
+        let is_here = root.is_folder() && !remote_clusters.contains(&&*home.cluster);
+        if is_here && !Path::new(root.path()).read_dir().is_ok_and(|mut entries| entries.next().is_some()) {
+            absent_folders.push(root.path().to_owned());
+            continue;
+        }
+        let uri = Uri::parse(&format!("{}/{}", home.uri, history.file))?;
+        for Holder { dataset, path, is_copy } in holders(datasets, &uri, remote_clusters) {
+            let other = FileHistory { name: dataset, file: &path, ..*history };
+            for info in list_versions(other.client, other.namespace, dataset, None).await? {
+                let kept = info.version.number;
+                let is_kept = is_copy && info.version.is_displaced() && info.readable;
+                if is_kept && history.has_same_file(number, &other, kept).await? {
+                    return Ok(Some(format!(
+                        "a sync of the dataset {dataset} has replaced or removed it in the copy, and keeps it; get it \
+                         with `fluvial dataset cp {dataset}@{kept}:{path} DESTINATION`"
+                    )));
+                }
+            }
+        }
+    }
+    let are_all_absent = !absent_folders.is_empty() && absent_folders.len() == status.homes.len();
+    Ok(are_all_absent.then(|| {
+        format!(
+            "its copy in {} is missing or empty; if the disk is not mounted, mount it and try again",
+            absent_folders.join(" and in ")
+        )
+    }))
 }
 
 /// Finds the newest kept version of displaced files that has the path as a file, among all or as the number `at`.
