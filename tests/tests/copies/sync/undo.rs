@@ -277,6 +277,7 @@ fn restore_asks_which_version_of_a_replaced_file_and_names_what_is_in_its_way() 
     let (below_file, other) = (source.join("old/a"), up.folder().join("other"));
     run(api, &format!("restore {}", below_file.display()), 1, "old is no longer a directory: name another place");
     let to_other = format!("restore {} --to {}", below_file.display(), other.display());
+    run(api, &format!("restore {}/old --at 1", source.display()), 0, "move it away to restore in place");
     run(api, &to_other, 0, "Restored");
     assert_eq!(read(other), "first");
     run(api, &to_other, 1, "overwrite it with --force, or name another place with --to");

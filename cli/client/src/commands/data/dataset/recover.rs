@@ -132,8 +132,8 @@ pub(crate) async fn run(client: &Client, namespace: &str, request: Request<'_>) 
     let place = if is_local { typed_place.to_owned() } else { redacted(typed_place) };
     ensure!(
         !located.is_empty(),
-        "{place} lies in no source or copy that this fleet knows, so it has no earlier versions; `fluvial sync` \
-         fetches files from any place"
+        "{place} lies in no source or copy that this fleet knows; if an earlier fleet has copied it, repeat that \
+         `fluvial sync` or run `fluvial storage adopt` first"
     );
     // A file that a sync has displaced at this very path comes first, because it exists nowhere else.
     for Holder { dataset, path, .. } in located.iter().map(|found| &found.holder).filter(|holder| holder.is_copy) {
@@ -404,9 +404,19 @@ async fn restore(
         format!("Restored {place} as of {time:.0} (version {number}{amount}){destination_text}."),
     )];
     if source_path.is_none() && to.is_none() {
-        lines.push(Line::note("only a source folder is restored in place; to keep this, put it into the source"));
+        lines.push(Line::note(&format!(
+            "{place} is in a copy or a bucket, which restore does not change; to keep this, put it into the source of \
+             the dataset {}",
+            history.name
+        )));
     } else if is_beside_existing {
-        lines.push(Line::note(&format!("{place} stays as it is; --force replaces it")));
+        let is_directory = default_target.symlink_metadata().is_ok_and(|metadata| metadata.is_dir());
+        let advice = if is_directory == history.has_file(number).await? {
+            "only one of the two is a directory, so move it away to restore in place"
+        } else {
+            "--force replaces it"
+        };
+        lines.push(Line::note(&format!("{place} stays as it is; {advice}")));
     }
     output::say(&lines)
 }
