@@ -162,7 +162,6 @@ async fn a_long_range_ends_with_its_file() {
     .await;
 }
 
-// Promise: migrations/relay-chunks
 #[tokio::test]
 async fn only_the_changed_chunks_are_read() {
     Bed::run(

@@ -211,7 +211,7 @@ async fn revocation_at_either_end_closes_the_connection() {
     }
 }
 
-// Promise: migrations/relay-connections
+// A relay uses several connections, and a Link limits all of them together.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_ranges_of_one_read_use_all_connections_whichever_side_dials() {
     for is_reversed in [false, true] {

@@ -110,23 +110,23 @@ fn run_with_buckets(script: String) {
     assert_eq!(minio.get_object("archive", "photos/cat.jpg"), b"cat");
 }
 
+// Each location is tried with the command's keys before anything is stored, so a wrong key replaces no good one.
 // Promise: inspections/nothing-stored
-// Promise: locations/checked-first
 // Promise: locations/registered
 #[test]
 fn folders_and_uris_are_registered_once_and_mistakes_leave_nothing() {
     run_with_buckets(read("cli/tests/first_hour/locations.sh"));
 }
 
+// Repeating a follower's command with other keys gives it those keys, and starts no second follower. Temporary keys do
+// not replace a follower's lasting ones.
+// A command is refused if a follower or schedule copies the other way between the same places, or keeps the target with
+// other options or another filter.
 // Promise: locations/interrupt
 // Promise: locations/named-objects
-// Promise: locations/new-keys
-// Promise: locations/other-work
-// Promise: locations/own-options
 // Promise: locations/second-source
 // Promise: locations/single-file
 // Promise: locations/way-back
-// Promise: sync/bwlimit
 #[test]
 fn commands_on_the_same_places_do_not_overrule_each_other() {
     run_with_buckets(read("cli/tests/first_hour/same-places.sh"));
@@ -135,7 +135,6 @@ fn commands_on_the_same_places_do_not_overrule_each_other() {
 // Promise: locations/filter-lists
 // Promise: locations/filter-order
 // Promise: locations/single-file
-// Promise: sync/empty-selection
 #[test]
 fn the_habits_of_rsync_rclone_and_the_aws_cli_work_or_are_refused() {
     run_with_buckets(read("cli/tests/first_hour/habits.sh"));
@@ -143,7 +142,6 @@ fn the_habits_of_rsync_rclone_and_the_aws_cli_work_or_are_refused() {
 
 // Promise: sync/delete-foreign
 // Promise: sync/links
-// Promise: sync/unstated-modes
 #[test]
 fn folders_keep_their_links_and_modes_and_can_be_mirrored_exactly() {
     run_with_buckets(read("cli/tests/first_hour/folders.sh"));
@@ -221,7 +219,6 @@ fn pairs_of_the_previous_release_go_on_without_a_new_copy() {
 // Promise: inspections/nothing-stored
 // Promise: inspections/one-location
 // Promise: inspections/same-plan
-// Promise: locations/dry-run
 #[test]
 fn locations_are_previewed_listed_and_compared_without_registering_them() {
     run_with_buckets(read("cli/tests/first_hour/inspections.sh"));

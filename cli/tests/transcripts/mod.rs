@@ -89,7 +89,8 @@ fn data_that_is_left_out_has_an_exit_status_of_its_own() {
     );
 }
 
-// Promise: accounts/closed-pipe
+// A reader that closes the pipe, as `head` does, changes neither the work of a command nor its exit status. Only
+// commands that do nothing but print, such as `ls` and `dataset cat`, end with their reader.
 #[test]
 fn a_closed_pipe_changes_no_exit_status() {
     Reader::new().prepare(
@@ -105,7 +106,7 @@ fn a_closed_pipe_changes_no_exit_status() {
     );
 }
 
-// Promise: accounts/outer-links
+// A pass counts the links that are absolute or point above the top of the copy, and names `--follow-links`.
 #[test]
 fn a_sync_says_that_links_lead_out_of_the_copy() {
     Reader::new().prepare(

@@ -95,7 +95,8 @@ fn bytewise(pattern: &str) -> String {
 mod tests {
     use super::*;
 
-    // Promise: tables/old-place-search
+    // A cutover refuses Lance's branches, and other metadata files that contain the URI of the old source. Its dry run
+    // says so.
     #[test]
     fn the_old_place_is_found_in_its_usual_spellings_and_no_other_is() {
         let places = [Place::Bucket { name: "old", path: "/my läke" }, Place::Bucket { name: "all", path: "" }];

@@ -145,7 +145,6 @@ fn table(codec: &str) -> Tree {
 }
 
 // Promise: tables/relocation
-// Promise: tables/old-place
 #[test]
 fn paths_sizes_and_bounds_are_those_of_the_new_files() {
     for codec in ["null", "deflate", "snappy", "zstandard"] {
@@ -183,8 +182,9 @@ fn paths_sizes_and_bounds_are_those_of_the_new_files() {
     }
 }
 
+// Run an interrupted relocation again to complete it. The same command relocates the tables of a dataset that was cut
+// over without `--relocate-tables`.
 // Promise: tables/relocation
-// Promise: tables/repeatable
 #[test]
 fn a_run_that_is_killed_at_any_write_can_be_repeated() {
     let start = table("deflate");
@@ -251,7 +251,8 @@ fn what_cannot_be_relocated_is_named() {
     });
 }
 
-// Promise: tables/old-place
+// Relocation recognises the old location in any spelling, such as `s3a://` or `file:/`. It also rewrites the paths of
+// files elsewhere in the same source.
 #[test]
 fn the_old_place_is_known_in_every_spelling() {
     for (old, directory, uri, expected) in [

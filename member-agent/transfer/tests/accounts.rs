@@ -167,7 +167,8 @@ async fn every_entry_at_either_end_is_in_one_class_and_every_difference_has_a_ro
     }
 }
 
-// Promise: accounts/lost-attributes
+// A lost attribute is reported by every later pass, also after a pause or a kill, until its file is written again or
+// removed. Once the cause is mended, `sync --verify read-back` or `cutover --read-source` writes the attributes again.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_loss_is_reported_by_every_pass_until_its_object_is_mended_or_gone() {
     let minio = Minio::start();
@@ -204,8 +205,7 @@ async fn a_loss_is_reported_by_every_pass_until_its_object_is_mended_or_gone() {
     assert_eq!(target.open().unwrap().attributes(&path("kept")).await.unwrap(), tagged(&[("retain", "7y")]));
 }
 
-// Promise: accounts/interrupted
-// Promise: accounts/lost-attributes
+// The result of an operation that was paused or killed counts the files and bytes of all its runs.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_result_of_an_interrupted_pass_includes_the_work_and_the_losses_of_all_its_runs() {
     const FILES: u64 = 40;
@@ -248,7 +248,6 @@ async fn the_result_of_an_interrupted_pass_includes_the_work_and_the_losses_of_a
     assert_eq!(account(&next), Account { equal: FILES, copied: 0, ..expected });
 }
 
-// Promise: sync/read-source
 #[tokio::test(flavor = "multi_thread")]
 async fn reading_the_source_finds_that_an_object_has_lost_its_only_tag() {
     let minio = Minio::start();
@@ -263,7 +262,6 @@ async fn reading_the_source_finds_that_an_object_has_lost_its_only_tag() {
     assert_eq!(target.open().unwrap().attributes(&path("record")).await.unwrap(), Attributes::default());
 }
 
-// Promise: accounts/lost-attributes
 #[tokio::test(flavor = "multi_thread")]
 async fn modes_that_a_copy_lacks_count_as_lost() {
     let minio = Minio::start();

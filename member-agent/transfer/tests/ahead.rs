@@ -52,7 +52,6 @@ fn first_pass(bench: &Bench, target: &str) -> CopyJob {
     mirror(&local(&bench.path("source")), &local(&bench.path(target)), None)
 }
 
-// Promise: sync/copy-while-listing
 #[tokio::test(flavor = "multi_thread")]
 async fn the_source_is_listed_once_and_the_result_is_that_of_a_pass_that_lists_first() {
     let bench = Bench::new();
@@ -82,7 +81,6 @@ async fn the_source_is_listed_once_and_the_result_is_that_of_a_pass_that_lists_f
     }
 }
 
-// Promise: sync/copy-while-listing
 #[tokio::test(flavor = "multi_thread")]
 async fn a_directory_has_its_mode_before_its_files_and_a_table_has_no_commit_before_the_plan() {
     let bench = Bench::new();
@@ -210,7 +208,6 @@ fn unwritten(bench: &Bench) -> String {
     names(&bench.path("source")).into_iter().find(|name| !bench.path("copy").join(name).exists()).unwrap()
 }
 
-// Promise: sync/resumed-listing
 #[tokio::test(flavor = "multi_thread")]
 async fn a_resumed_pass_writes_while_it_lists_and_ends_with_what_the_source_has_by_then() {
     let bench = Bench::new();
@@ -236,7 +233,6 @@ async fn a_resumed_pass_writes_while_it_lists_and_ends_with_what_the_source_has_
     assert!(reads.load(Ordering::SeqCst) < FILES / 2, "the finished files are not read again");
 }
 
-// Promise: sync/copy-while-listing
 // Promise: sync/takeover
 #[tokio::test(flavor = "multi_thread")]
 async fn nothing_is_written_before_the_plan_under_a_limit_or_beside_other_files() {
@@ -270,7 +266,6 @@ fn with_default_limit(job: CopyJob) -> CopyJob {
     CopyJob { mode: Mode::Mirror { previous: None, rules: MirrorRules::default() }, ..job }
 }
 
-// Promise: sync/resumed-listing
 // Promise: sync/max-delete
 #[tokio::test(flavor = "multi_thread")]
 async fn a_resumed_pass_changes_nothing_if_the_source_has_other_files_now() {
@@ -290,7 +285,6 @@ async fn a_resumed_pass_changes_nothing_if_the_source_has_other_files_now() {
     }
 }
 
-// Promise: sync/resumed-listing
 #[tokio::test(flavor = "multi_thread")]
 async fn files_that_a_kill_has_left_unrecorded_count_as_the_copys() {
     let bench = Bench::new();

@@ -97,7 +97,6 @@ async fn entry_replaced_by_another_type_has_changed() {
     }
 }
 
-// Promise: migrations/exact-metadata
 #[tokio::test(flavor = "multi_thread")]
 async fn file_system_that_rounds_times_fails_the_first_file_and_says_so() {
     let bench = Bench::new();

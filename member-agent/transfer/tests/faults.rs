@@ -375,7 +375,6 @@ async fn probe_errors_are_specific() {
     probe(&local(&bench.path("gone/deeper")), Access::Write).await.unwrap();
 }
 
-// Promise: migrations/external-failures
 #[tokio::test(flavor = "multi_thread")]
 async fn objects_of_another_writer_in_a_shared_target_are_kept() {
     let minio = Minio::start();
@@ -398,7 +397,6 @@ async fn objects_of_another_writer_in_a_shared_target_are_kept() {
     assert_eq!([exists("ours").await, exists("directory/theirs").await], [false, true]);
 }
 
-// Promise: migrations/external-failures
 #[tokio::test(flavor = "multi_thread")]
 async fn directory_that_somebody_fills_during_the_copy_is_kept() {
     let bench = Bench::new();
@@ -415,7 +413,6 @@ async fn directory_that_somebody_fills_during_the_copy_is_kept() {
     assert!(bench.path("target/theirs").exists() && !bench.path("target.partial").exists());
 }
 
-// Promise: migrations/edits
 #[tokio::test(flavor = "multi_thread")]
 async fn finished_copy_is_completed_on_a_new_server() {
     let old = Minio::start();

@@ -86,6 +86,7 @@ async fn every_link_survives_a_folder_a_bucket_and_a_server() {
     }
 }
 
+// A link at the target is treated like a file there, also if the source has a directory in its place.
 // Promise: sync/links
 #[tokio::test(flavor = "multi_thread")]
 async fn nothing_is_read_or_written_through_a_link_at_the_target() {
@@ -140,7 +141,9 @@ async fn nothing_is_read_or_written_through_a_link_at_the_target() {
     }
 }
 
-// Promise: sync/unstated-modes
+// Objects that other tools wrote, and the files of web servers, HDFS and Hugging Face, have no mode. A sync to a folder
+// then leaves the mode of an existing file or directory alone. New ones get 644 or 755, less the umask. On your local
+// fleet that is the umask of the `sync` command, and otherwise the agent's.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_mode_that_no_source_states_changes_nothing_and_obeys_the_umask() {
     const LARGE: &[u8] = &[7; 3 << 20];
@@ -185,7 +188,8 @@ async fn a_mode_that_no_source_states_changes_nothing_and_obeys_the_umask() {
     }
 }
 
-// Promise: sync/top-directory
+// The first sync takes from an existing top directory the permissions that the source's lacks. If other users may write
+// to that directory, it keeps its mode, and the report says so.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_shared_top_directory_keeps_its_mode() {
     for (before, after, reported) in [(0o755, "700", 0), (0o775, "775", 1), (0o1777, "1777", 1)] {
@@ -297,7 +301,8 @@ async fn an_empty_source_does_not_clear_somebody_elses_folder() {
     assert_eq!((report.stopped_by, names(&bench.path("target")).as_str()), (Some(Limit::Deletions), "theirs"));
 }
 
-// Promise: sync/leftovers
+// A pass removes the temporary files of earlier passes from a folder or a claim before it writes, except those of the
+// uploads that it continues. With `--no-delete`, it removes them at its end.
 #[tokio::test(flavor = "multi_thread")]
 async fn temporary_files_of_an_earlier_pass_go_before_the_first_write() {
     let bench = Bench::new();
@@ -317,7 +322,8 @@ async fn temporary_files_of_an_earlier_pass_go_before_the_first_write() {
     assert!(was_gone.load(Ordering::SeqCst));
 }
 
-// Promise: sync/lost-metadata
+// A sync from a folder or a claim reports each entry whose hard link, ACL or extended attributes do not move, as
+// `MetadataDropped`.
 #[tokio::test(flavor = "multi_thread")]
 async fn hard_links_acls_and_extended_attributes_are_reported() {
     // A POSIX ACL in Linux's binary format: version 2, then entries for the owner, user 1, the group, the mask and
@@ -357,7 +363,8 @@ async fn hard_links_acls_and_extended_attributes_are_reported() {
     }
 }
 
-// Promise: sync/linked-targets
+// A file at the target that has another hard link, as in a snapshot by `cp -al`, or another owner, is replaced if it
+// needs a new mode or time. So the other name keeps its own.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_file_with_a_hard_link_at_the_target_is_replaced_for_a_new_mode() {
     let bench = Bench::new();
@@ -399,7 +406,6 @@ async fn a_pass_that_reads_back_mends_a_link_that_has_become_an_object() {
     assert_same(&root, &bench.path("back"));
 }
 
-// Promise: sync/owners-in-buckets
 #[tokio::test(flavor = "multi_thread")]
 async fn the_owners_of_an_inner_copy_are_reported_at_the_source_and_stay_at_the_target() {
     let bench = Bench::new();
@@ -416,6 +422,7 @@ async fn the_owners_of_an_inner_copy_are_reported_at_the_source_and_stay_at_the_
     assert!(account.adds_up() && (account.left_out, account.foreign, account.removed) == (1, 1, 0), "{account:?}");
 }
 
+// In a bucket, a foreign `a` is in the way of `a/b`, which is then reported as `Refused`.
 // Promise: sync/foreign-files
 #[tokio::test(flavor = "multi_thread")]
 async fn an_edited_object_is_not_hidden_by_a_file_with_the_name_of_its_directory() {

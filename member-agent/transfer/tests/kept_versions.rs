@@ -25,7 +25,6 @@ async fn sync(bench: &Bench, target: &Location, roots: &[Root]) -> CopyReport {
     copy(job, bench.context()).await.unwrap()
 }
 
-// Promise: sync/collection
 // Promise: sync/set-aside
 #[tokio::test(flavor = "multi_thread")]
 async fn only_differing_contents_are_set_aside_handed_over_and_collected() {
@@ -97,7 +96,6 @@ async fn an_open_reader_finds_a_file_that_was_emptied_or_shortened() {
     }
 }
 
-// Promise: sync/lost-files
 // Promise: sync/set-aside
 #[tokio::test(flavor = "multi_thread")]
 async fn a_file_is_replaced_only_once_it_is_set_aside_and_a_lost_one_is_named() {

@@ -53,9 +53,9 @@ fn counts(report: &CopyReport) -> [u64; 5] {
     [added, changed, renamed, removed, compared]
 }
 
+// A file that was renamed at the source is moved or copied inside the target, and is not transferred again.
 // Promise: migrations/dry-run
 // Promise: sync/foreign-files
-// Promise: sync/renames
 #[tokio::test(flavor = "multi_thread")]
 async fn a_pass_writes_the_changes_as_planned_and_keeps_other_peoples_files() {
     let minio = Minio::start();
@@ -255,7 +255,6 @@ async fn attributes_follow_an_object_through_copies_renames_and_edits() {
 }
 
 // Promise: sync/max-delete
-// Promise: sync/renames
 #[tokio::test(flavor = "multi_thread")]
 async fn limits_stop_a_pass_before_it_changes_anything() {
     let bench = Bench::new();

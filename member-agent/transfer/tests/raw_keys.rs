@@ -171,7 +171,8 @@ async fn an_exact_mirror_of_a_folder_loses_the_keys_that_no_folder_has() {
     assert!(account.adds_up() && (account.removed, account.foreign) == (6, 1), "{account:?}");
 }
 
-// Promise: sync/keys-compared
+// `verify A B` compares odd keys if both ends are buckets. `verify --old-source` compares them with the journal of the
+// agent that made the cutover, and reports a key that it has no record of as left out.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_key_that_has_left_both_buckets_is_not_missed_in_the_old_one() {
     let buckets = Buckets::sample();
@@ -210,6 +211,8 @@ fn with_rules(job: CopyJob, rules: MirrorRules) -> CopyJob {
     CopyJob { mode: Mode::Mirror { previous, rules }, ..job }
 }
 
+// Odd keys count among the added, changed and removed files, and a change to one delays a cutover. The copy gets no
+// marker that the source lacks.
 // Promise: sync/every-key
 #[tokio::test(flavor = "multi_thread")]
 async fn every_key_is_copied_with_its_attributes_and_none_enters_the_version() {
@@ -329,7 +332,8 @@ async fn an_object_stays_fluvials_while_the_directory_of_its_name_is_kept() {
     buckets.assert_equal();
 }
 
-// Promise: sync/key-removals
+// Odd keys are removed like files, within `--max-delete`. Markers that stay do not raise the default limit. An agent
+// without the journal takes such a key for the copy's own if it has Fluvial's metadata.
 #[tokio::test(flavor = "multi_thread")]
 async fn only_the_copys_own_keys_are_removed_even_without_a_journal() {
     for loses_journal in [false, true] {
@@ -356,7 +360,6 @@ async fn only_the_copys_own_keys_are_removed_even_without_a_journal() {
     }
 }
 
-// Promise: sync/key-removals
 #[tokio::test(flavor = "multi_thread")]
 async fn markers_that_stay_do_not_hide_the_loss_of_the_files() {
     let buckets = Buckets::new();
@@ -384,6 +387,8 @@ async fn keys_follow_the_path_and_the_filter_of_their_source() {
     assert_eq!(buckets.keys("new/top/"), ["home/ann/notes", "home/empty/", "img//a.png", "img/a.png"]);
 }
 
+// In a folder, an empty marker becomes a directory and is not reported. A key that a store refuses by a rule of its
+// own, unknown to Fluvial, counts as failed: exclude it.
 // Promise: sync/keys-left-out
 #[tokio::test(flavor = "multi_thread")]
 async fn a_folder_and_a_version_report_the_keys_that_they_cannot_hold() {
@@ -414,7 +419,6 @@ async fn a_folder_and_a_version_report_the_keys_that_they_cannot_hold() {
     buckets.assert_equal();
 }
 
-// Promise: sync/keys-of-copies
 #[tokio::test(flavor = "multi_thread")]
 async fn a_copy_of_a_copy_has_the_keys_that_fluvial_wrote_there() {
     let buckets = Buckets::sample();
@@ -495,7 +499,6 @@ async fn a_store_that_checks_aws_signatures_takes_every_key() {
     assert_eq!(contents("new/"), contents("old/"));
 }
 
-// Promise: sync/keys-compared
 #[tokio::test(flavor = "multi_thread")]
 async fn comparisons_find_a_change_of_any_key() {
     let buckets = Buckets::sample();

@@ -140,8 +140,9 @@ impl Lake {
     }
 }
 
+// A pass lists a changed table again, so that it has the data files of every commit that it copies. Later commits wait
+// for the next pass. A pass that finds no changed table lists the source once.
 // Promise: tables/commits-last
-// Promise: tables/live-tables
 // Promise: tables/commits-leave-first
 #[tokio::test(flavor = "multi_thread")]
 async fn commits_arrive_after_their_data_and_leave_before_it() {
@@ -216,7 +217,6 @@ async fn a_cancelled_pass_keeps_the_previous_commit_also_with_delete_before() {
     assert_eq!(lake.sync().await, "+t/b +t/_versions/2.manifest -t/_versions/1.manifest -t/a");
 }
 
-// Promise: tables/live-tables
 #[tokio::test(flavor = "multi_thread")]
 async fn a_listing_is_not_taken_for_a_snapshot() {
     Lake::both_ways("+a +_delta_log/0.json", async |lake| {
@@ -236,7 +236,6 @@ async fn a_listing_is_not_taken_for_a_snapshot() {
     .await;
 }
 
-// Promise: tables/live-tables
 #[tokio::test(flavor = "multi_thread")]
 async fn a_pointer_is_copied_as_it_was_before_the_data_were_listed() {
     Lake::both_ways("+snapshots/a +repo", async |lake| {
@@ -269,6 +268,8 @@ async fn a_marker_is_absent_while_its_directory_has_the_files_of_two_runs() {
     .await;
 }
 
+// Until a table's old commits are removed, a renamed file also keeps its old name. `deleteBefore` does not change this
+// order.
 // Promise: tables/commits-leave-first
 #[tokio::test(flavor = "multi_thread")]
 async fn a_renamed_file_keeps_its_old_name_until_the_commit_arrives() {
@@ -281,7 +282,6 @@ async fn a_renamed_file_keeps_its_old_name_until_the_commit_arrives() {
     assert!(lake.bench.path("mirror/a").exists() && lake.bench.path("mirror/b").exists());
 }
 
-// Promise: tables/live-tables
 #[tokio::test(flavor = "multi_thread")]
 async fn a_notification_of_a_commit_brings_its_whole_table() {
     let minio = Minio::start();
@@ -321,7 +321,7 @@ async fn a_watch_that_has_reported_one_path_of_a_table_keeps_the_order() {
     assert_eq!(lake.sync().await, "+unreported");
 }
 
-// Promise: tables/delta-order
+// If new commits continue the copy's Delta log, the log never has a gap, and a checkpoint follows its commit.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_delta_log_is_continued_without_a_gap_and_checkpoints_follow_their_commits() {
     let lake = Lake::synced("+_delta_log/0.json").await;
@@ -350,6 +350,8 @@ async fn hudis_instants_are_ordered_as_text_and_archived_as_hudi_does_it() {
     assert_eq!(lake.sync().await, archived);
 }
 
+// `--delete-foreign` removes the foreign commits first, and then all other foreign files of the copy. Those inside
+// tables count only against a `--max-delete` that the user gives.
 // Promise: tables/foreign-files
 #[tokio::test(flavor = "multi_thread")]
 async fn a_foreign_commit_stops_its_table_and_goes_before_any_write() {

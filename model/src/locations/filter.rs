@@ -138,7 +138,8 @@ mod tests {
         assert!(settled("*.jpg keep.log", "*.log").unwrap_err().contains("--exclude '!keep.log'"));
     }
 
-    // Promise: locations/filter-paths
+    // A pattern that begins with the source's own path or URI is refused, since it would match none of the files that
+    // it names.
     #[test]
     fn a_pattern_with_the_path_of_the_source_is_refused() {
         for (include, exclude, advice) in [

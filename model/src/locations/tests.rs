@@ -135,10 +135,11 @@ fn last(commands: &str) -> Result<String, String> {
     run(&mut known, command).map(|outcome| hashes.iter().fold(outcome, |outcome, hash| outcome.replace(hash, "2")))
 }
 
-// Promise: locations/dry-run
+// If a command differs from a registered object, the hub changes that object only if nothing else depends on it, and
+// otherwise registers another. Files that are up to date are not written again, and the command warns that they keep
+// their storage class.
+// A dry run chooses the same datasets and Storages as the real run.
 // Promise: locations/named-objects
-// Promise: locations/new-keys
-// Promise: locations/own-options
 // Promise: locations/registered
 // Promise: locations/second-source
 // Promise: locations/way-back
@@ -180,10 +181,7 @@ fn a_command_gets_its_own_options_and_changes_no_other_work() {
     }
 }
 
-// Promise: locations/checked-first
 // Promise: locations/named-objects
-// Promise: locations/new-keys
-// Promise: locations/other-work
 #[test]
 fn a_refusal_says_what_to_do() {
     for (commands, advice) in [

@@ -21,7 +21,6 @@ def names(directory):
     return sorted(path.name for path in directory.iterdir())
 
 
-# Promise: sync/bwlimit
 def test_a_sync_takes_filters_and_plans_without_registering(client, folder, tmp_path):
     copy = tmp_path / "disk/copy"
     (tmp_path / "outside").write_text("linked")

@@ -264,7 +264,7 @@ fn imports_are_charged_and_an_unknown_cost_passes_no_limit() {
     assert_close(clouds.source.take_bytes(), TOTAL, "one import");
 }
 
-// Promise: sync/follower-budget
+// Each pass is charged separately. A follower ends with `OverBudget` if one would exceed a Quota's `monthlyCost`.
 #[test]
 fn a_follower_is_charged_for_each_pass_and_ends_when_the_months_budget_is_used_up() {
     let clouds = Clouds::start();

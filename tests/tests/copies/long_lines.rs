@@ -30,7 +30,6 @@ fn far_store_of(store: MemoryS3, files: usize) -> (Up, MemoryS3, Line) {
     (up, store, line)
 }
 
-// Promise: migrations/streams
 #[test]
 fn parallelism_bounds_the_connections_and_a_change_costs_seven_requests() {
     let (up, store, line) = far_store(60);
@@ -51,7 +50,8 @@ fn parallelism_bounds_the_connections_and_a_change_costs_seven_requests() {
     assert_eq!(store.get_object("bucket", "d/7").unwrap(), "changed");
 }
 
-// Promise: migrations/streams
+// A copy adapts the number of its parallel transfers, or *streams*, to the bandwidth, and uses fewer while a store
+// throttles. `--parallelism N` fixes the number.
 #[test]
 fn without_parallelism_a_far_store_gets_more_files_at_once() {
     // With its 16 initial streams, a copy has at most 64 files in flight. So 80 concurrent uploads prove that it has
@@ -75,7 +75,7 @@ fn without_parallelism_a_far_store_gets_more_files_at_once() {
     up.api.complete("copy");
 }
 
-// Promise: migrations/bottleneck
+// `status.progress.bottleneck` names what limits a running copy.
 #[test]
 fn a_target_that_throttles_is_the_bottleneck_and_gets_every_file() {
     let (up, store, _line) = far_store(400);

@@ -71,7 +71,8 @@ fn dry_run_shows_route_and_bytes_without_copying() {
     assert!(homes.as_array().is_none_or(Vec::is_empty), "{homes}");
 }
 
-// Promise: migrations/cleanup
+// A migration that could not copy some files leaves an `Incomplete` copy, which the next migration continues. A
+// cancelled migration removes what it wrote, or says where its output may remain.
 #[test]
 fn a_cancelled_migration_leaves_nothing_and_another_one_can_follow() {
     let minio = Minio::start();
@@ -96,7 +97,8 @@ fn a_cancelled_migration_leaves_nothing_and_another_one_can_follow() {
     api.fluvial(&["migrate", "tree", "--to", "s3", "--wait", "--timeout", "60s"]).unwrap();
 }
 
-// Promise: migrations/one-at-a-time
+// A second migration of a dataset to the same Storage is refused, unless it has `runAfter`. A migration to another
+// Storage is accepted.
 #[test]
 fn second_concurrent_migration_to_the_same_storage_is_rejected() {
     let minio = Minio::start();
@@ -204,8 +206,9 @@ fn the_lowest_of_several_quotas_refuses_a_migration() {
     assert!(phase == "Failed" && message.contains("quota \"narrow\""), "{phase}: {message}");
 }
 
+// If somebody else writes files into the target of an export or import, the operation fails and leaves those files in
+// place.
 // Promise: migrations/export
-// Promise: migrations/external-failures
 #[test]
 fn an_export_needs_an_empty_target_and_leaves_the_files_of_other_writers() {
     let has_begun = Arc::new(AtomicBool::new(false));
@@ -345,7 +348,6 @@ fn azure_round_trip_and_wrong_key_is_reported_without_leaking() {
     assert_eq!(tree::difference(&source, &folder(&api.home("tree", "disk"))), "");
 }
 
-// Promise: migrations/edits
 // Promise: migrations/incremental
 // Promise: migrations/transient
 #[test]

@@ -52,7 +52,6 @@ fn bucket_notification_triggers_a_new_version() {
 
 // Promise: datasets/first-scan
 // Promise: datasets/notified-keys
-// Promise: sync/notified-passes
 // Promise: datasets/scan-triggers
 #[test]
 fn a_notification_costs_its_keys_at_the_source_and_at_a_followed_mirror() {

@@ -186,7 +186,6 @@ impl Bed {
 }
 
 // Promise: migrations/all-nodes
-// Promise: migrations/node-loss
 // Promise: migrations/node-secrets
 #[test]
 fn files_and_parts_are_spread_while_one_node_joins_and_another_is_killed() {
@@ -226,9 +225,9 @@ fn files_and_parts_are_spread_while_one_node_joins_and_another_is_killed() {
     }
 }
 
-// Promise: migrations/late-writes
-// Promise: migrations/left-out
-// Promise: migrations/node-loss
+// The unfinished work of a node that is lost goes to the other nodes. Its finished files are not copied again.
+// A write of a lost node may still arrive. If the source file has changed meanwhile, the copy therefore fails and
+// reports that file, and the next sync copies it.
 #[test]
 fn the_work_of_a_silent_node_goes_to_others_and_its_late_writes_do_no_harm() {
     let mut bed = Bed::start(&["n1", STRANGER], [MEDIUM; 300].into_iter());
@@ -256,7 +255,7 @@ fn the_work_of_a_silent_node_goes_to_others_and_its_late_writes_do_no_harm() {
     bed.assert_mirrored();
 }
 
-// Promise: migrations/node-limits
+// Links and `--parallelism` limit all nodes together. The cleanup of a cancelled copy waits for the nodes' writes.
 #[test]
 fn a_link_limits_all_nodes_together_and_cancelling_stops_them() {
     const FILES_PER_SECOND: usize = 8;
@@ -289,7 +288,6 @@ fn a_link_limits_all_nodes_together_and_cancelling_stops_them() {
     assert_eq!(bed.target.count_objects_and_uploads("target"), (0, 0));
 }
 
-// Promise: migrations/node-limits
 #[test]
 fn parallelism_bounds_all_nodes_together_and_pausing_stops_them() {
     let bed = Bed::start(&["n1"], [MEDIUM; 260].into_iter());
@@ -313,7 +311,9 @@ fn parallelism_bounds_all_nodes_together_and_pausing_stops_them() {
     bed.assert_mirrored();
 }
 
-// Promise: migrations/left-out
+// A node is left out if its release is too old, if it does not listen for peers, or if the store refuses it. The agent
+// then logs `a node is left out of a copy`. A store with a loopback address is used only by nodes that listen on such
+// an address.
 #[test]
 fn a_node_is_left_out_if_it_is_old_does_not_listen_or_means_another_store() {
     // Use 260 files, because a smaller copy would not be spread over nodes.

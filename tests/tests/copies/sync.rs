@@ -74,7 +74,6 @@ fn small_dataset(api: &Api, folder: &Path) -> PathBuf {
 // Promise: ownership/overlap
 // Promise: sync/max-delete
 // Promise: sync/path
-// Promise: sync/source-gone
 #[test]
 fn sync_plans_limits_deletions_and_leaves_other_files_alone() {
     let up = Up::start(1, &["a"]);
@@ -112,9 +111,7 @@ fn sync_plans_limits_deletions_and_leaves_other_files_alone() {
     assert_eq!(fs::read_dir(&mirror).unwrap().map(|entry| entry.unwrap().file_name()).collect::<Vec<_>>(), ["theirs"]);
 }
 
-// Promise: migrations/already-present
 // Promise: migrations/old-copies
-// Promise: migrations/source-first
 // Promise: sync/repair
 #[test]
 fn migration_looks_at_the_source_and_keeps_a_copy_that_had_far_more() {
@@ -142,10 +139,8 @@ fn migration_looks_at_the_source_and_keeps_a_copy_that_had_far_more() {
     run(api, "migrate d --to one --wait --max-delete 9", 0, "is being removed");
 }
 
-// Promise: migrations/cleanup
 // Promise: migrations/dry-run
 // Promise: migrations/report
-// Promise: sync/states
 #[test]
 fn a_bad_file_is_reported_and_costs_nothing_of_what_was_copied() {
     let up = Up::start(1, &["a"]);
@@ -239,10 +234,8 @@ fn verify_names_damage_and_repairs_copies_from_each_other() {
 }
 
 // Promise: sync/follow
-// Promise: sync/in-status
 // Promise: sync/lag
 // Promise: sync/undo
-// Promise: sync/watched-folders
 #[test]
 fn follower_watches_its_folder_shows_its_lag_and_ends_with_a_cutover_under_a_mount() {
     let up = Up::start(1, &["a"]);
@@ -316,9 +309,10 @@ fn sync_and_repair_work_over_a_relay() {
     assert_eq!(tree::difference(&source, &folder.join("there/d")), "");
 }
 
+// A change in a source folder starts a pass without waiting for the interval. If the folder cannot be watched, the
+// follower says why, and full passes find the changes.
 // Promise: sync/interval
 // Promise: sync/lag
-// Promise: sync/watched-folders
 #[test]
 fn a_follower_that_cannot_watch_says_why_and_lists_both_ends_until_it_is_paused() {
     let up = Up::start(1, &["a"]);

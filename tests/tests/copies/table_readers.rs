@@ -20,7 +20,6 @@ fn tables_in_buckets_are_whole_under_a_follower() {
 }
 
 // Promise: tables/commit-times
-// Promise: tables/old-place-search
 // Promise: tables/vacuum
 #[test]
 fn cutovers_relocate_or_name_what_readers_would_miss() {

@@ -31,7 +31,6 @@ fn load(name: &str, after: &str) -> Value {
     operation("DataLoad", name, after, json!({ "dataset": { "name": "tree", "namespace": "default" } }))
 }
 
-// Promise: migrations/one-at-a-time
 // Promise: scheduling/default-retention
 // Promise: scheduling/failed-dependency
 // Promise: scheduling/run-after

@@ -263,9 +263,9 @@ fn migration(to: &str) -> OperationRegistration {
     OperationRegistration::new(&own, "set").unwrap()
 }
 
+// A cutover is refused if a member cluster requests it, or if the dataset's files are stored in an engine.
 // Promise: kubernetes/operations
 // Promise: kubernetes/operations-wait
-// Promise: sync/unsupported
 #[tokio::test(flavor = "multi_thread")]
 async fn cluster_migrates_only_its_own_datasets_to_permitted_targets() {
     let hub = TestHub::start().await;

@@ -69,7 +69,6 @@ mod tests {
         }
     }
 
-    // Promise: migrations/left-out
     #[test]
     fn a_node_must_be_new_enough_listen_and_mean_the_same_servers() {
         let needs = [features::SHARED_COPIES.to_owned()];

@@ -126,7 +126,7 @@ mod tests {
         size * 100 / contents.len()
     }
 
-    // Promise: migrations/relay-compression
+    // A relay compresses data that shrinks, including the weights of models.
     #[test]
     fn only_frames_that_shrink_are_compressed() {
         let contents = [random(FRAME), vec![b'a'; FRAME + 3]].concat();
@@ -136,7 +136,6 @@ mod tests {
         assert_eq!(encode(Bytes::new(), true), [v1::RelayFrame::default()]);
     }
 
-    // Promise: migrations/relay-compression
     #[test]
     fn weights_shrink_more_when_grouped_wherever_they_begin_and_end() {
         for (width, most) in [(2, 70), (4, 86)] {

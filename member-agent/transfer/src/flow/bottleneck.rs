@@ -111,7 +111,6 @@ mod tests {
         accounts
     }
 
-    // Promise: migrations/bottleneck
     #[test]
     fn the_slowest_step_is_named_unless_the_processors_are_busy() {
         assert_eq!(Accounts::default().bottleneck(0.0), None);
@@ -126,7 +125,6 @@ mod tests {
         }
     }
 
-    // Promise: migrations/bottleneck
     #[test]
     fn slow_reads_may_be_the_line_the_disk_or_a_link() {
         assert_eq!(Accounts { bytes: 8e8, ..mostly(Step::Source) }.bottleneck(0.0), Some(Bottleneck::Line));

@@ -33,7 +33,6 @@ async fn transfer(flow: &Arc<Flow>, load: Load, bytes: u64, capacity: usize) -> 
     (most.load(Ordering::Relaxed), refused.load(Ordering::Relaxed))
 }
 
-// Promise: migrations/streams
 #[tokio::test(start_paused = true)]
 async fn concurrency_grows_to_what_memory_allows_unless_it_is_fixed() {
     for (adapts, memory, load, bytes, expected) in [
@@ -48,7 +47,6 @@ async fn concurrency_grows_to_what_memory_allows_unless_it_is_fixed() {
     }
 }
 
-// Promise: migrations/streams
 #[tokio::test(start_paused = true)]
 async fn a_store_that_throttles_is_asked_less_and_is_named() {
     let adaptive = flow(true, 128 * MIB);

@@ -377,7 +377,6 @@ mod tests {
         }
     }
 
-    // Promise: sync/successor
     #[test]
     fn a_sync_succeeds_the_last_copy_of_its_own_source_and_namespace() {
         let of = |source: &str, fleet: &str| Claim { source: source.into(), ..claim(fleet, 1, fleet, 1, "w") };

@@ -231,7 +231,6 @@ mod tests {
         assert_ne!(OperationRegistration::new(&own, "set-a").unwrap().name, registration.name);
     }
 
-    // Promise: sync/unsupported
     #[test]
     fn migration_uses_the_hub_dataset_name_and_cannot_move() {
         let dataset = DatasetRef { name: "set".into(), namespace: "n".into(), ..DatasetRef::default() };

@@ -207,7 +207,6 @@ mod tests {
         );
     }
 
-    // Promise: migrations/minio-uri
     #[test]
     fn missing_endpoint_scheme_is_inferred_from_the_port() {
         for (name, text, expected) in [

@@ -267,7 +267,10 @@ mod tests {
         Ok(FILES.split(' ').filter(|file| !matcher.skips(file, false)).collect::<Vec<_>>().join(" "))
     }
 
-    // Promise: locations/filter-warning
+    // An `--exclude` such as `cache/*` or `a/*.log` gets a warning, because the two tools disagree on it. It matches
+    // only at the top, unlike in rsync, and its `*` matches no slash, unlike in the AWS CLI. Write `/cache/*`,
+    // `**/cache/*` or `/a/**/*.log`. So does a pattern with braces, which list alternatives here, with a final space,
+    // or with `**` inside a name.
     #[test]
     fn an_exclusion_that_another_tool_reads_more_widely_gets_a_warning() {
         let warning = |pattern: &str| translate(&[Flag::Exclude(pattern.to_owned())]).unwrap().warning;

@@ -196,7 +196,8 @@ fn route_by_owner(
 mod tests {
     use super::*;
 
-    // Promise: migrations/minio-uri
+    // An external location can be written as `minio://HOST[:PORT]/BUCKET/PREFIX`, where a port other than 443 means
+    // plain HTTP. If you give the endpoint as an option, write `minio://BUCKET/PREFIX`.
     #[test]
     fn a_minio_uri_may_name_its_host() {
         let operation = DataMigrate::new("default", "m", Default::default());

@@ -194,7 +194,6 @@ fn planned_migration_waits_for_its_link_window() {
     assert!(step(&world.inputs(None, None)).assignment.is_some());
 }
 
-// Promise: migrations/streams
 #[test]
 fn the_number_of_streams_is_left_to_the_agent_unless_it_is_given() {
     // With `streams` 0, the agent chooses the number of streams itself.
@@ -374,7 +373,6 @@ fn a_copy_of_a_home_with_another_root_is_removed_and_the_operation_fails() {
     assert_eq!((end.status.operation.phase, end.status.operation.reason.as_str()), (OperationPhase::Failed, "Corrupt"));
 }
 
-// Promise: migrations/cleanup
 // Promise: scheduling/cancel
 #[test]
 fn cancelled_migration_ends_only_after_cleanup() {
@@ -387,7 +385,6 @@ fn cancelled_migration_ends_only_after_cleanup() {
     assert_eq!((end.status.operation.phase, end.remove_finalizer), (OperationPhase::Cancelled, true));
 }
 
-// Promise: migrations/one-at-a-time
 #[test]
 fn a_second_migration_of_a_dataset_waits_for_the_first() {
     let world = world();
@@ -530,7 +527,6 @@ fn stored_copy(storage: &str, root: &str) -> DatasetCopy {
     }
 }
 
-// Promise: migrations/source-first
 #[test]
 fn copy_of_a_replaced_source_does_not_become_the_current_version() {
     let mut world = world();
@@ -563,7 +559,8 @@ fn copy_of_a_home_does_not_undo_a_later_scan() {
     assert_eq!(version(&world), "rescanned");
 }
 
-// Promise: migrations/edits
+// A running copy picks up changes to the options and Secrets of its source and target. If you change `endpoint`, the
+// operation copies whatever the new server lacks.
 #[test]
 fn running_migration_follows_edits_and_needs_a_copy_on_the_new_server() {
     let mut world = world();
@@ -595,7 +592,6 @@ fn empty_copy_of_a_directory_that_had_files_is_refused() {
     assert!(step(&world.inputs(Some((&cluster, &work)), Some(&empty))).dataset.is_some());
 }
 
-// Promise: migrations/cleanup
 #[test]
 fn cancellation_ends_if_the_agent_gives_up_cleaning() {
     let mut world = world();

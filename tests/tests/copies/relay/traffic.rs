@@ -56,7 +56,6 @@ impl Ends {
     }
 }
 
-// Promise: migrations/relay-connections
 #[test]
 fn twelve_connections_share_the_cap_whichever_side_dials() {
     for listener in ["a", "b"] {
@@ -83,7 +82,6 @@ fn twelve_connections_share_the_cap_whichever_side_dials() {
     }
 }
 
-// Promise: migrations/relay-compression
 #[test]
 fn text_is_compressed_and_noise_does_not_grow() {
     let text: String = (0..200_000).map(|row| format!("{row},sensor-{},2026-01-01,in order\n", row % 7)).collect();
@@ -108,7 +106,6 @@ fn text_is_compressed_and_noise_does_not_grow() {
     ends.assert_copied();
 }
 
-// Promise: migrations/relay-chunks
 #[test]
 fn only_changed_chunks_cross_for_a_mirror_a_repair_and_a_new_copy() {
     // The 70 MiB file is large enough to be compared in two segments.

@@ -108,8 +108,9 @@ fn a_folder_is_backed_up_migrated_and_cut_over_to_sftp() {
     run(api, "dataset cat set:a", 0, "contents");
 }
 
+// With `--read-source`, a cutover also finds what no listing shows: changed or removed object tags, or an SFTP file
+// that was replaced by one of the same size within a second.
 // Promise: sync/old-source
-// Promise: sync/read-source
 #[test]
 fn reading_the_source_finds_sftp_files_of_one_size_and_second_that_were_swapped() {
     let server = Sshd::start(&bed_bin("sshd"), "");

@@ -104,7 +104,8 @@ fn a_verdict_and_a_repair_concern_only_the_named_copy() {
     assert!(!said.contains("except"), "{said}");
 }
 
-// Promise: accounts/inherited-losses
+// A copy that is made from another copy, as a rule makes all but its first, also counts the attributes that the other
+// one lacks. The table `copy_entries` lists them, but the operation's report does not.
 #[test]
 fn a_copy_of_a_copy_names_the_attributes_that_both_lack() {
     let up = Up::start(1, &["a"]);
@@ -123,7 +124,9 @@ fn a_copy_of_a_copy_names_the_attributes_that_both_lack() {
     assert_eq!(rows, json!([{ "storage": "one", "n": 2 }, { "storage": "two", "n": 2 }]));
 }
 
-// Promise: sync/keys-of-copies
+// A copy that is made from another copy in a bucket, as a rule makes all but its first, gets the odd keys that Fluvial
+// wrote there. If the other copies are folders, it gets the source's. An earlier version that this copy only keeps
+// comes without them.
 #[test]
 fn a_bucket_that_joins_a_rule_with_a_folder_gets_the_markers_of_the_source() {
     let up = Up::start(1, &["a"]);
@@ -141,6 +144,8 @@ fn a_bucket_that_joins_a_rule_with_a_folder_gets_the_markers_of_the_source() {
     run(api, &format!("verify s3://new/copy {}", s3_options(&minio).join(" ")), 0, "1 of its keys");
 }
 
+// An undo also notices a file with other contents of the same size and time, and a new entry at which the scan fails,
+// such as a fifo.
 // Promise: sync/abandoned-changes
 #[test]
 fn an_undo_notices_changes_that_no_version_shows() {
@@ -159,7 +164,9 @@ fn an_undo_notices_changes_that_no_version_shows() {
     run(api, "cutover d --undo --abandon-changes", 0, "could not be counted");
 }
 
-// Promise: accounts/changed-source
+// A pass that finds a file changed or gone since its listing says "is synced" and that the copy may be behind. `status`
+// shows the copy as behind until the next pass, unless a rule protects it. A change to a file that was already copied
+// is not seen.
 #[test]
 fn a_pass_that_saw_its_source_change_says_so_until_the_next_one() {
     let [is_read, is_changed] = [(); 2].map(|()| Arc::new(AtomicBool::new(false)));

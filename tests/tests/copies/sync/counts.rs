@@ -77,7 +77,6 @@ fn one_more_file_costs_a_first_sync_one_request() {
     }
 }
 
-// Promise: locations/repeats
 #[test]
 fn a_repeat_with_nothing_to_do_takes_one_round_trip() {
     // While this is `Some`, it records whether a listing and a request of another kind have arrived. The store answers
@@ -102,7 +101,10 @@ fn a_repeat_with_nothing_to_do_takes_one_round_trip() {
     }
 }
 
-// Promise: locations/repeats
+// A sync that repeats an earlier one with the same options and keys tries no server first. With nothing to do, it lists
+// each end and reads the copy's claim, all at the same time. If a server is down or refuses the keys, the sync fails at
+// its first attempt. Servers are still tried for a single file, for a copy that is not Ready, and with
+// `--delete-foreign` or `--take-over`.
 #[test]
 fn a_repeat_fails_at_its_first_attempt_if_the_server_refuses_or_is_down() {
     let verdict = Arc::new(Mutex::new(Verdict::Pass));

@@ -48,8 +48,8 @@ fn the_old_source_is_checked_and_an_undo_looks_before_it_switches() {
     assert_eq!(status(api)["files"], 1);
 }
 
-// Promise: sync/patterns
-// Promise: sync/same-files
+// After a cutover, the dataset's `include` and `exclude` patterns apply to the new source. The options of the old
+// source do not.
 #[test]
 fn files_written_to_the_source_stay_the_datasets_and_its_patterns_apply() {
     let up = Up::start(1, &["a"]);
@@ -89,7 +89,6 @@ fn files_written_to_the_source_stay_the_datasets_and_its_patterns_apply() {
 
 // Promise: sync/left-out
 // Promise: tables/absolute-paths
-// Promise: tables/named-first
 // Promise: tables/relocation
 #[test]
 fn what_cannot_move_needs_consent() {
@@ -131,7 +130,6 @@ fn what_cannot_move_needs_consent() {
     }
 }
 
-// Promise: sync/read-source
 #[test]
 fn reading_the_source_carries_over_changed_tags() {
     let up = Up::start(1, &["a"]);

@@ -32,7 +32,8 @@ fn copies_stay_until_the_source_or_another_copy_is_checked() {
     assert!(!mirror.join("3").exists());
 }
 
-// Promise: sync/in-status
+// A cutover is recorded in `status.cutover`, and holds until the spec names other sources. Fluvial does not sync to the
+// copy that has become the source, and does not remove it.
 #[test]
 fn a_mirror_that_is_the_source_is_never_removed() {
     let up = Up::start(1, &["a"]);

@@ -76,8 +76,6 @@ fn tag_outlasts_ten_syncs(up: &Up, used: impl Fn() -> u64) {
     assert_eq!(used(), before - SIZE as u64);
 }
 
-// Promise: sync/collection
-// Promise: sync/last-copy
 // Promise: sync/set-aside
 #[test]
 fn a_tag_outlasts_ten_syncs_to_a_directory_and_the_source() {
@@ -97,7 +95,8 @@ fn a_tag_outlasts_ten_syncs_to_a_bucket_and_the_source() {
     });
 }
 
-// Promise: sync/handover
+// When a new copy replaces an old one, the old copy stays until its kept versions have been transferred. If no agent
+// reaches both, the condition `KeptFilesMaintained` says so; run `fluvial migrate NAME@REF` for each version.
 #[test]
 fn a_replaced_home_hands_over_what_differs_or_stays() {
     let up = Up::start(1, &["a", "b"]);
@@ -131,8 +130,8 @@ fn a_replaced_home_hands_over_what_differs_or_stays() {
     run(api, "dataset cat d:2", 0, "EDITED");
 }
 
+// A copy that a sync takes back to an earlier version also keeps the current one. A follower takes no version.
 // Promise: sync/chosen-version
-// Promise: sync/lost-files
 #[test]
 fn a_chosen_version_is_copied_or_refused_and_the_current_one_stays() {
     let up = Up::start(1, &["a"]);
@@ -182,8 +181,10 @@ fn a_chosen_version_is_copied_or_refused_and_the_current_one_stays() {
     assert_eq!(bytes_below(&up.folder().join("one")), 0);
 }
 
+// While a dataset is rolled back, a sync copies that version. Followers and cutovers wait until the rollback ends.
+// `dataset tag --allow-loss` sets a tag as a mere name, which the dataset's condition `VersionsKept` then names. A
+// cutover names the tags that it puts at risk.
 // Promise: sync/not-kept
-// Promise: sync/rolled-back
 #[test]
 fn a_rollback_holds_through_syncs_and_a_cutover_names_the_tags_at_risk() {
     let up = Up::start(1, &["a"]);

@@ -20,8 +20,8 @@ fn name_ends(api: &Api, old: &MemoryS3, new: &MemoryS3) {
     run(api, &format!("dataset create d --source s3://old {at_old}"), 0, "");
 }
 
-// Promise: sync/copy-while-listing
-// Promise: sync/resumed-listing
+// After a pause or a kill, a copy that writes while it lists begins both listings again. It skips what it has copied,
+// and goes on writing as soon as the source has shown so many of those files that the limit on removals cannot stop it.
 #[test]
 fn copying_begins_during_the_listing_and_goes_on_after_a_pause_and_a_kill() {
     let listings = Arc::new(Mutex::new(Vec::new()));
@@ -82,7 +82,6 @@ fn until_there(what: &str, is_there: impl Fn() -> bool) {
     wait_for(DEADLINE, what, || is_there().then_some(()).ok_or("it is not there"));
 }
 
-// Promise: sync/copy-while-listing
 #[test]
 fn an_object_that_the_next_page_shows_to_have_the_name_of_a_directory_is_taken_back() {
     let (old, is_held) = with_one_page();
@@ -104,7 +103,6 @@ fn an_object_that_the_next_page_shows_to_have_the_name_of_a_directory_is_taken_b
     assert!(status["changes"]["added"] == 1000 && status["report"]["leftOut"] == 1, "{status}");
 }
 
-// Promise: sync/copy-while-listing
 #[test]
 fn a_relay_carries_files_while_its_source_is_listed() {
     let (old, is_held) = with_one_page();
@@ -122,7 +120,8 @@ fn a_relay_carries_files_while_its_source_is_listed() {
     assert_eq!(api.get("datamigrate", "first").unwrap()["status"]["plan"]["through"], "near");
 }
 
-// Promise: sync/two-listings
+// A cutover lists the source at least twice, also if it is a large bucket that looks idle. So it notices a write to a
+// key that the first listing had already passed. `cutover --dry-run` says for how long the writers must stop.
 #[test]
 fn a_cutover_does_not_switch_under_a_writer_behind_its_listing() {
     // Each listing of the old bucket waits after its first page, until the writer has added a key to that page.

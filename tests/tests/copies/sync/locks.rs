@@ -12,8 +12,10 @@ const HOLD: &str = "x-amz-object-lock-legal-hold";
 const CLASS: &str = "x-amz-storage-class";
 const WITH_LOCKS: [(&str, &str); 1] = [("x-amz-bucket-object-lock-enabled", "true")];
 
-// Promise: sync/classes
-// Promise: sync/forgotten-locks
+// If the source has Object Lock, a cutover needs `--keep-locks`, or `--allow-left-out` to leave the locks behind. After
+// the latter, repeating it with `--keep-locks` fails until you undo it.
+// With `--keep-locks`, if the copy has a retention already, it gets the later date, in compliance mode if either end
+// has that mode. The pass fails before it writes if only the source's bucket has Object Lock.
 // Promise: sync/locks
 #[test]
 fn locks_and_classes_are_kept_once_the_copy_is_verified() {

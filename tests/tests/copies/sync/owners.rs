@@ -19,8 +19,8 @@ fn volume(up: &Up) -> PathBuf {
     source
 }
 
+// Only an administrator may keep owners in a folder.
 // Promise: sync/owners
-// Promise: sync/owners-allowed
 #[test]
 fn an_administrators_sync_keeps_owners_and_the_version_keeps_its_root() {
     let up = Up::start_open(1, &["a"]);
@@ -53,7 +53,9 @@ fn an_administrators_sync_keeps_owners_and_the_version_keeps_its_root() {
     run(api, "verify d", 0, "");
 }
 
-// Promise: sync/owners-in-buckets
+// A copy in a bucket keeps the owners in one object, `.fluvial-owners`. A sync with the option restores them from this
+// copy, or from a dataset with exactly its prefix. If the object is missing, damaged or does not describe some file,
+// the sync fails and says so. A sync or cutover of a prefix above the copy reports the object as left out.
 #[test]
 fn owners_pass_through_a_bucket_and_missing_ones_fail_the_sync() {
     let up = Up::start(1, &["a"]);

@@ -77,7 +77,7 @@ fn sources_repositories_and_copies_are_spared_under_any_name() {
     assert!(!folder.join("two/.fluvial-versions/claims/sales").exists());
 }
 
-// Promise: sync/last-copy
+// Removing a Storage is refused if it has the last intact copy of a tagged version.
 #[test]
 fn tag_is_read_in_the_copy_that_stays_before_another_is_removed() {
     let up = Up::start(1, &["a"]);

@@ -7,7 +7,8 @@ use fluvial_tests::servers::memory_s3::MemoryS3;
 
 const ROUNDS: u64 = 6;
 
-// Promise: locations/same-name
+// Commands that register places of the same name at the same time, also at different hubs, get different names and keep
+// their own keys.
 #[test]
 fn two_hubs_that_choose_one_name_keep_their_own_keys() {
     let federation = Federation::start(2, &["a"]);

@@ -143,7 +143,6 @@ fn copies_that_were_away_during_an_attack_are_neither_replaced_by_damage_nor_rem
 }
 
 // Promise: protection/tags
-// Promise: sync/covered
 #[test]
 fn a_mirror_gets_earlier_versions_through_a_relay_without_going_back() {
     let up = Up::start(1, &["a", "b"]);

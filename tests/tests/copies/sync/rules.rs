@@ -49,7 +49,8 @@ fn a_follower_of_two_targets_counts_its_removals_over_passes() {
     assert!(["one/d/5", "two/d/5"].iter().all(|path| up.folder().join(path).exists()));
 }
 
-// Promise: sync/collection
+// A saved file is removed when no kept version needs it any more, also while a pass is waiting for space.
+// `deleteBefore` can be set on a sync that is already waiting for space.
 // Promise: sync/delete-before
 #[test]
 fn a_sync_that_waits_for_space_gets_it_by_removing_first_and_from_an_untag() {

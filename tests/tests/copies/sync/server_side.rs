@@ -52,7 +52,9 @@ fn assert_all_copies_have_version(api: &Api, version: u64, digested: bool) {
     assert!(status["homes"].as_array().unwrap().iter().all(|home| home["root"] == status["root"]), "{status}");
 }
 
-// Promise: sync/missing-digests
+// Fluvial does not read an object that the store copies, so the version has no digest for it. Tags and restore points
+// still work, and `fluvial verify` still finds an object that was overwritten. An object that is rewritten at the
+// source with the same size and time still makes a new version.
 // Promise: sync/server-side
 #[test]
 fn a_tag_outlasts_server_side_syncs_and_a_cutover() {
@@ -87,8 +89,8 @@ fn a_tag_outlasts_server_side_syncs_and_a_cutover() {
     assert_eq!(fs::read(store.up.folder().join("disk/d/large-0")).unwrap(), tree::bytes(0, LARGE));
 }
 
-// Promise: sync/later-digests
-// Promise: sync/missing-digests
+// A version gets its digests when a sync reads all of its files, as `--verify read-back` or a sync to another store
+// does.
 #[test]
 fn a_copy_that_reads_the_files_gives_the_version_its_digests_and_verify_finds_damage_without_them() {
     let store = Store::start();
@@ -111,7 +113,6 @@ fn a_copy_that_reads_the_files_gives_the_version_its_digests_and_verify_finds_da
     run(api, "verify d", 0, "");
 }
 
-// Promise: sync/missing-digests
 // Promise: sync/server-side
 #[test]
 fn a_server_side_rule_keeps_restore_points_in_both_copies() {

@@ -25,7 +25,6 @@ fn restored(api: &Api, path: &Path, flags: &str) -> String {
     fs::read_to_string(path).unwrap()
 }
 
-// Promise: sync/successor
 #[test]
 fn a_new_dataset_restores_and_erases_what_a_deleted_one_has_kept() {
     let up = Up::start(1, &["a"]);
@@ -46,8 +45,8 @@ fn a_new_dataset_restores_and_erases_what_a_deleted_one_has_kept() {
     until_kept(&disk, &[]);
 }
 
-// Promise: sync/described
-// Promise: sync/successor
+// A sync that continues the copy of a deleted dataset or of another fleet, as a CI job with a new home does, inherits
+// that copy's restore points with their times. Its other versions become restore points too, without their tags.
 #[test]
 fn each_new_fleet_inherits_the_restore_points_and_removes_the_expired_ones() {
     let folder = tempfile::tempdir().unwrap();
@@ -73,7 +72,6 @@ fn each_new_fleet_inherits_the_restore_points_and_removes_the_expired_ones() {
     });
 }
 
-// Promise: sync/successor
 #[test]
 fn restore_points_pass_over_a_fleet_whose_only_sync_was_interrupted() {
     let folder = tempfile::tempdir().unwrap();
@@ -100,7 +98,6 @@ fn restore_points_pass_over_a_fleet_whose_only_sync_was_interrupted() {
     });
 }
 
-// Promise: sync/successor
 #[test]
 fn each_source_of_a_shared_directory_inherits_its_own_restore_points() {
     let folder = tempfile::tempdir().unwrap();
@@ -122,7 +119,6 @@ fn each_source_of_a_shared_directory_inherits_its_own_restore_points() {
     });
 }
 
-// Promise: sync/successor
 #[test]
 fn a_new_fleet_inherits_the_restore_points_inside_a_whole_bucket() {
     let folder = tempfile::tempdir().unwrap();
@@ -152,7 +148,6 @@ fn a_new_fleet_inherits_the_restore_points_inside_a_whole_bucket() {
     });
 }
 
-// Promise: sync/successor
 #[test]
 fn a_source_that_keeps_nothing_leaves_the_kept_files_of_another_in_a_whole_bucket() {
     let folder = tempfile::tempdir().unwrap();

@@ -99,7 +99,8 @@ fn a_rule_follows_the_vacuum_of_a_table() {
     }
 }
 
-// Promise: tables/hints
+// A hint such as `_last_checkpoint` may have been replaced at the source since the scan. If no copy has the old file, a
+// mount says that it does not exist, so that readers list the log instead.
 #[test]
 fn a_hint_that_was_replaced_at_the_source_is_missing_and_not_unreadable() {
     let up = Up::start(1, &["a"]);

@@ -44,7 +44,6 @@ fn wire_and_saved(api: &Api, operation: &str) -> [u64; 2] {
     ["wire_bytes", "saved_bytes"].map(|column| rows[0][column].as_u64().unwrap())
 }
 
-// Promise: migrations/relay-savings
 // Promise: routes/through
 // Promise: routes/through-suggested
 #[test]
@@ -74,7 +73,8 @@ fn a_relay_is_suggested_where_it_pays_and_sends_fewer_bytes() {
     run(api, "cutover noise --to new --through near", 0, "source and copy are equal");
 }
 
-// Promise: migrations/relay-savings
+// The table `operations` shows in `wire_bytes` what a relayed pass sent, and in `saved_bytes` how much less that is
+// than the files it wrote. What was sent before an interruption does not count as saved.
 #[test]
 fn parts_that_were_sent_before_a_pause_are_not_counted_as_saved() {
     const SIZE: u64 = 20 << 20;

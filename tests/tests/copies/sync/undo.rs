@@ -46,6 +46,7 @@ fn restored_from(api: &Api, path: &Path) -> String {
     read(fs::read_dir(here.path()).unwrap().next().unwrap().unwrap().path())
 }
 
+// `restore` finds a displaced file by its path in the copy. Displaced odd keys are under `.odd-keys`.
 // Promise: sync/displaced
 // Promise: sync/keep
 #[test]
@@ -82,8 +83,9 @@ fn restore_brings_back_what_quiet_syncs_have_removed_and_replaced() {
     run(api, "verify photos", 0, "is intact");
 }
 
+// A copy that fills its Storage, such as a whole bucket, has its old files inside it, in `.fluvial-versions`. The
+// directory appears when a sync first replaces or removes something, and is no part of the copy.
 // Promise: sync/displaced
-// Promise: sync/kept-inside
 #[test]
 fn a_copy_that_fills_its_bucket_or_folder_keeps_old_files_too() {
     let up = Up::start(1, &["a"]);
@@ -240,7 +242,7 @@ fn earlier_syncs_can_be_undone_after_another_dataset_has_taken_over_the_copy() {
     assert_eq!(api.run(&format!("dataset cat {}:a", point[0])), "first");
 }
 
-// Promise: sync/emptied-target
+// If somebody has removed the kept files, the next sync that writes says how many versions are lost.
 #[test]
 fn a_sync_into_an_emptied_folder_says_that_its_restore_points_are_gone() {
     let up = Up::start(1, &["a"]);
@@ -356,7 +358,8 @@ fn erasing_the_last_kept_file_of_a_whole_bucket_ends() {
     assert_eq!(minio.keys("whole").len(), 9);
 }
 
-// Promise: sync/lost-files
+// If a saved file is damaged, reading it fails, and a verification fails and names the version that has lost it. A
+// restore point that was already incomplete after a sync is only named in a note.
 #[test]
 fn a_verification_names_a_damaged_restore_point() {
     let up = Up::start(1, &["a"]);

@@ -8,7 +8,8 @@ use fluvial_tests::federation::Up;
 
 use super::{run, small_dataset, states};
 
-// Promise: sync/covered
+// You can tag a version that no copy has yet. A copy keeps it once a sync brings it that version, or a slightly later
+// one that still has all its files, as when a dataset only grows.
 // Promise: sync/not-kept
 #[test]
 fn a_tag_is_kept_once_a_copy_has_its_version_and_is_named_if_none_can() {

@@ -119,7 +119,6 @@ fn failures_take_back_only_the_growth() {
     assert_eq!(window.limit(), 64);
 }
 
-// Promise: migrations/streams
 #[test]
 fn every_path_is_filled_without_a_long_queue() {
     for round_trip_ms in [0, 1, 20, 100, 300] {

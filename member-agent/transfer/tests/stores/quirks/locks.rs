@@ -66,7 +66,9 @@ async fn retentions_in_different_modes_are_merged_and_never_weakened() {
     }
 }
 
-// Promise: sync/other-locks
+// With `--keep-locks`, a pass reports each object whose copy is locked more than its source, as after a hold was
+// released there. Old versions are not copied, so it lists each locked one as left out, under the name
+// `KEY?versionId=ID`.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_released_hold_and_a_held_version_behind_a_delete_marker_are_reported() {
     let minio = with_locks();
@@ -98,7 +100,9 @@ async fn a_released_hold_and_a_held_version_behind_a_delete_marker_are_reported(
     assert_eq!(third.files.count(FileReason::MetadataDropped), 0);
 }
 
-// Promise: sync/classes
+// With `--keep-locks`, each object is written in the storage class that it has at the source. If the target refuses
+// that class, the object gets the default class and is reported, and a dry run reports the class. Without the option, a
+// dry run says that locks and classes are not copied.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_object_in_a_class_that_the_target_lacks_is_copied_and_reported() {
     let minio = with_locks();

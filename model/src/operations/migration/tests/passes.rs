@@ -110,7 +110,9 @@ fn failed(reason: &str, retrying: bool) -> MigrateReport {
     MigrateReport { problem: Some(Problem { reason: reason.into(), message: "why".into(), retrying }), ..report(phase) }
 }
 
-// Promise: migrations/source-first
+// Before a migration takes an existing copy for current, it has the sources scanned. If the scan fails, so does the
+// migration, unless it names a version. If the dataset gets a newer version meanwhile, the result is a copy of the
+// older one.
 #[test]
 fn a_home_is_taken_for_current_only_after_a_scan() {
     for (readable, scanner, remark) in [
@@ -161,7 +163,8 @@ fn only_a_sync_begins_on_the_listing_of_a_first_scan_and_its_pass_ends_that_scan
     assert!(known.is_scanned());
 }
 
-// Promise: migrations/already-present
+// If the Storage already has the version, the migration checks and repairs that copy. Before it removes another copy,
+// it reads the existing one in full. If that fails, it removes nothing.
 #[test]
 fn a_move_removes_nothing_if_the_copy_that_stays_cannot_be_read() {
     let mut run = Run::after(MigrateMode::Copy, MigrateMode::Move);
@@ -225,7 +228,8 @@ fn a_follower_pauses_backs_off_and_wakes_on_a_notification() {
     assert_eq!(run.wait(1), Executing);
 }
 
-// Promise: sync/notified-passes
+// A change notification starts a pass over only the changed paths. Full passes continue at the interval, and find the
+// changes that were not reported.
 #[test]
 fn a_follower_lists_only_notified_keys_between_its_full_passes() {
     let mut run = Run::new(MigrateMode::Sync);
@@ -250,7 +254,7 @@ fn a_follower_lists_only_notified_keys_between_its_full_passes() {
     assert_eq!(next_pass(&mut run, 1, &["d"]), "");
 }
 
-// Promise: sync/states
+// A copy is `Incomplete` until its first pass completes, and after a pass that changed it was interrupted.
 #[test]
 fn a_mirror_is_not_ready_after_a_cancelled_pass_has_written_to_it() {
     for (kept, state) in [(true, CopyState::Incomplete), (false, CopyState::Ready)] {
@@ -280,8 +284,6 @@ fn a_pass_does_not_undo_a_later_scan() {
     }
 }
 
-// Promise: sync/in-status
-// Promise: sync/patterns
 #[test]
 fn after_a_cutover_the_spec_cannot_redirect_the_credentials_of_the_storage() {
     let mut run = Run::after(MigrateMode::Sync, MigrateMode::Cutover);
@@ -346,8 +348,10 @@ fn a_cutover_warns_of_absolute_paths_in_delta_logs_and_reads_them_only_before_it
     assert!(warnings.concat().contains("still need the old place: \"clone\" (why)"), "{warnings:?}");
 }
 
+// At a cutover, other people's files in the copy are reported and excluded from the dataset. So are `.fluvial-versions`
+// and `_catalog` in a copy at `--path /`. If the source has such a name, the cutover needs `--allow-left-out`, although
+// the entry is copied. Files that are added after the cutover belong to the dataset.
 // Promise: sync/left-out
-// Promise: sync/same-files
 #[test]
 fn a_cutover_never_shows_the_reserved_directories_and_asks_before_it_hides_the_sources_own() {
     let result = PassResult { reserved: vec!["_catalog".into()], ..PassResult::default() };
@@ -630,7 +634,7 @@ fn a_followers_removals_add_up_for_six_hours() {
     }
 }
 
-// Promise: sync/not-checked
+// If a copy is incomplete or cannot be read, the verification fails as `NotChecked`.
 #[test]
 fn a_copy_that_is_incomplete_or_cannot_be_read_does_not_pass_a_verification() {
     let mut incomplete = Run::after(MigrateMode::Sync, MigrateMode::Verify);
@@ -665,7 +669,8 @@ fn the_task_of_an_earlier_release_reads_the_same() {
     assert_eq!(serde_json::to_value(read).unwrap()["max_delete"], 7);
 }
 
-// Promise: sync/source-gone
+// If the source cannot be listed, a sync fails with `SourceUnreadable`. With `--allow-stale`, a one-time sync reads
+// another copy instead, and ends with the reason `SyncedFromCopy`.
 #[test]
 fn a_sync_reads_a_copy_for_sources_that_cannot_be_listed_only_if_asked() {
     for (is_connected, allow_stale) in [(true, false), (true, true), (false, false), (false, true)] {

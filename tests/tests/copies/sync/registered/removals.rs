@@ -109,7 +109,9 @@ fn excluded_files_stay_and_are_not_transferred_again() {
     assert_eq!(names(&copy), "a.jpg b.jpg tmp/x");
 }
 
-// Promise: sync/unsupported-entries
+// Special files, names that are not UTF-8, and Fluvial's own keys are listed as left out, and the rest is copied. With
+// `--follow-links`, dangling links and loops are left out. What the target has at such a path stays. A directory with
+// such a name is left out even if the filter would select nothing in it.
 #[test]
 fn unsupported_entries_are_left_out_and_their_earlier_files_stay() {
     let up = Up::start(1, &["a"]);
@@ -141,7 +143,6 @@ fn unsupported_entries_are_left_out_and_their_earlier_files_stay() {
     assert_eq!(names(&copy), "a kubeconfig link/b link/c new pipe");
 }
 
-// Promise: sync/bwlimit
 #[test]
 fn bandwidth_limit_holds_between_folders() {
     let up = Up::start(1, &["a"]);

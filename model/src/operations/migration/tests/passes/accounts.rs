@@ -74,6 +74,8 @@ fn a_follower_keeps_its_account_through_a_pass_that_fails_before_it_lists() {
     assert_eq!(status.operation.report, Some(with_lost_tags().files));
 }
 
+// `verify --old-source` fails if the entries that no copy has are not those that the cutover left out, unless
+// `--allow-left-out` is given.
 // Promise: sync/old-source
 #[test]
 fn the_old_source_may_have_only_the_left_out_entries_that_the_cutover_allowed() {

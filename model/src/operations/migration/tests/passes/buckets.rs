@@ -66,7 +66,8 @@ fn a_storage_class_outlasts_the_refresh_of_a_running_pass_and_needs_a_bucket() {
     assert!(run.step(None).1.contains("has no storage class"));
 }
 
-// Promise: tables/named-first
+// If a table cannot be relocated, the cutover fails as `NotRelocated` before the switch. With `--allow-left-out`, it
+// skips and reports such tables.
 #[test]
 fn a_table_that_goes_bad_in_the_last_pass_stops_the_switch() {
     let mut run = Run::new(MigrateMode::Cutover);
@@ -78,7 +79,6 @@ fn a_table_that_goes_bad_in_the_last_pass_stops_the_switch() {
     assert!(message.starts_with("NotRelocated") && run.known().cutover.is_none(), "{message}");
 }
 
-// Promise: tables/repeatable
 #[test]
 fn tables_can_be_relocated_after_the_cutover_and_a_failure_is_no_success() {
     use OperationPhase::{Complete, Failed};
@@ -100,7 +100,8 @@ fn tables_can_be_relocated_after_the_cutover_and_a_failure_is_no_success() {
     }
 }
 
-// Promise: sync/copy-while-listing
+// A first sync or migration into an empty target begins to write after the first thousand entries of its listing, from
+// folders, buckets and relays alike. It lists the source once, and ends with the same copy as one that lists first.
 #[test]
 fn the_first_sync_of_a_large_bucket_begins_at_once_unless_it_may_not_fit() {
     let listed = |capacity_bytes| {
@@ -125,7 +126,6 @@ fn the_first_sync_of_a_large_bucket_begins_at_once_unless_it_may_not_fit() {
     }
 }
 
-// Promise: sync/two-listings
 #[test]
 fn one_pass_over_a_large_bucket_proves_no_cutover() {
     // Agents of earlier releases also report for how long they believe the source to have been quiet.

@@ -43,7 +43,6 @@ fn a_source_that_still_changes_at_the_deadline_fails_the_cutover() {
     }
 }
 
-// Promise: sync/unsupported
 #[test]
 fn a_dataset_whose_files_are_in_an_engine_is_not_cut_over() {
     let mut run = Run::new(MigrateMode::Cutover);
@@ -52,7 +51,6 @@ fn a_dataset_whose_files_are_in_an_engine_is_not_cut_over() {
     assert!(phase == OperationPhase::Failed && message.starts_with("Unsupported"), "{message}");
 }
 
-// Promise: sync/rolled-back
 #[test]
 fn a_cutover_waits_for_the_end_of_a_rollback() {
     let mut run = Run::after(MigrateMode::Sync, MigrateMode::Cutover);
@@ -99,7 +97,8 @@ fn an_undo_needs_consent_to_abandon_changes() {
     }
 }
 
-// Promise: sync/empty-selection
+// If the source has files and the filter selects none, a sync, a cutover or a rule fails with `SourceEmpty`, unless you
+// pass `--allow-empty`. Through a relay, a filtered source without any files fails too.
 #[test]
 fn a_filter_that_selects_nothing_fails_unless_the_source_is_empty_or_that_is_allowed() {
     for (has_empty_sources, allow_empty, fails) in [(false, false, true), (true, false, false), (false, true, false)] {

@@ -13,7 +13,8 @@ fn after_pass() -> Run {
     run
 }
 
-// Promise: sync/described
+// A sync to a folder, or to a copy with restore points, ends only when the copy's description is written. The disk can
+// then be unplugged, or the fleet discarded.
 #[test]
 fn a_sync_to_a_folder_ends_after_its_description() {
     let mut run = after_pass();

@@ -173,7 +173,6 @@ fn the_wait_for_a_watch_begins_after_a_long_first_scan() {
     assert_eq!(fleet.passes.len(), 1);
 }
 
-// Promise: sync/watched-folders
 #[test]
 fn a_watch_causes_passes_over_its_paths_and_its_loss_a_full_one() {
     let mut fleet = Fleet::new("file:///src", Some(3600));
