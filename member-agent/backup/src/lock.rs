@@ -220,7 +220,6 @@ mod tests {
 
     use super::*;
 
-    // Promise: backups/lost-lock
     #[test]
     fn after_a_sleep_a_lock_is_renewed_only_if_it_still_exists() {
         let directory = tempfile::tempdir().unwrap();

@@ -23,6 +23,7 @@ async fn blob_reads(bench: &Bench, directories: usize, files_in_each: usize) -> 
     restored.blob_reads
 }
 
+// A restore decodes each directory once, and then works from a list on disk.
 // Promise: backups/memory
 #[tokio::test(flavor = "multi_thread")]
 async fn a_restore_reads_each_directory_and_each_file_once() {

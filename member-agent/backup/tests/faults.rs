@@ -210,7 +210,8 @@ async fn retention_counts_each_dataset_by_itself_and_forgets_nothing_without_a_p
     assert_eq!(kept.iter().map(|snapshot| &snapshot.id).collect::<Vec<_>>(), [&ids[2], &ids[0]]);
 }
 
-// Promise: backups/lost-pack
+// A backup or a restore that needs a pack which is missing or cut short fails as `Corrupt`, and names the pack. The
+// backup writes no snapshot.
 #[tokio::test]
 async fn a_lost_pack_fails_backups_and_restores_until_the_index_is_repaired() {
     let bench = Bench::new().await;
@@ -252,7 +253,9 @@ async fn a_prune_removes_the_unfinished_pack_of_a_killed_backup() {
     assert_eq!([unfinished.exists(), foreign.exists()], [false, true]);
 }
 
-// Promise: backups/damaged-snapshot
+// A snapshot file that cannot be read stops neither backups nor the restore of another snapshot by its id. A restore of
+// `latest` fails and names the file, since that may be the latest one. Nothing is pruned until the file is put back or
+// removed.
 #[tokio::test]
 async fn a_damaged_snapshot_file_is_named_and_blocks_neither_backups_nor_other_snapshots() {
     let bench = Bench::new().await;
@@ -267,7 +270,6 @@ async fn a_damaged_snapshot_file_is_named_and_blocks_neither_backups_nor_other_s
     bench.with_repository(|open| open.prune(&Retention::default(), None)).await.unwrap_err();
 }
 
-// Promise: backups/lost-lock
 #[tokio::test(flavor = "multi_thread")]
 async fn a_prune_that_has_lost_its_lock_deletes_nothing() {
     let bench = Bench::new().await;

@@ -13,7 +13,6 @@ use crate::support::{Bench, describe, files_below, make_tree, noise, restic};
 
 // Promise: backups/restic
 // Promise: backups/contents
-// Promise: backups/links
 #[tokio::test]
 async fn restic_lists_checks_and_restores_our_backup() {
     let bench = Bench::new().await;
@@ -115,7 +114,8 @@ async fn restic_backup_is_restored() {
     restic(&theirs, "other", &["check", "--read-data"]).unwrap();
 }
 
-// Promise: backups/special-files
+// Another program's snapshot may have devices, fifos, sockets, and names or link targets that are not UTF-8. A restore
+// leaves them out and counts them, and `fluvial op report` lists them.
 #[tokio::test]
 async fn what_a_dataset_cannot_hold_is_left_out_of_restics_snapshot_and_reported() {
     let bench = Bench::new().await;

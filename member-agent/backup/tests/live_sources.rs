@@ -93,7 +93,8 @@ fn denied_if(is_denied: bool, path: &str) -> Result<(), TransferError> {
     }
 }
 
-// Promise: backups/source-in-use
+// A file that changes during a backup is saved whole or reported. If more than half of the files vanish, no snapshot is
+// written.
 #[tokio::test]
 async fn files_that_change_are_saved_whole_or_reported() {
     let bench = bench_with("busy gone large-busy large-gone large-once once still").await;
@@ -129,7 +130,6 @@ async fn files_that_change_are_saved_whole_or_reported() {
     bench.restic(&["check", "--read-data"]).unwrap();
 }
 
-// Promise: backups/source-in-use
 #[tokio::test]
 async fn source_that_mostly_vanishes_leaves_no_snapshot() {
     let bench = bench_with("a b stays").await;
@@ -238,7 +238,8 @@ async fn a_backup_holds_a_lock_while_it_reads() {
     assert_eq!((saved.bytes_read, saved.files), (10, Summary::default()));
 }
 
-// Promise: backups/lost-lock
+// A backup checks that its lock still exists before it writes an index or its snapshot, and a prune before each
+// deletion. If the lock was removed, for example while the machine slept, the work stops, and a backup begins again.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_backup_whose_lock_is_removed_for_a_prune_writes_nothing_that_names_lost_data() {
     // The second source needs no new contents, since it has only those of a forgotten snapshot.
@@ -267,7 +268,6 @@ async fn a_backup_whose_lock_is_removed_for_a_prune_writes_nothing_that_names_lo
     }
 }
 
-// Promise: backups/source-first
 #[tokio::test]
 async fn mirror_is_saved_as_its_version_describes_it() {
     let bench = bench_with("a b").await;
@@ -281,6 +281,8 @@ async fn mirror_is_saved_as_its_version_describes_it() {
     assert_eq!((saved.root, saved.bytes_read, saved.files), (root, 20, Summary::default()));
 }
 
+// A resumed backup reads the files again, but does not store again what the repository's index names, which is written
+// about once a minute.
 // Promise: backups/atomic-snapshot
 #[tokio::test]
 async fn the_attempt_after_an_outage_stores_only_what_is_missing() {

@@ -10,7 +10,8 @@ use tokio_util::sync::CancellationToken;
 
 use crate::support::Bench;
 
-// Promise: backups/earlier-namespaces
+// A namespace that is created again can neither restore the snapshots of the deleted namespace nor displace them by
+// retention. An administrator can restore them.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_namespace_neither_restores_nor_displaces_the_snapshots_of_an_earlier_one() {
     let bench = Bench::new().await;

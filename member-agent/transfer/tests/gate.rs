@@ -48,7 +48,7 @@ async fn is_refused(gate: Gate) -> bool {
     }
 }
 
-// Promise: ownership/links
+// Overlaps are also found through symbolic links, in folders and on SFTP servers.
 #[tokio::test(flavor = "multi_thread")]
 async fn folder_is_judged_after_links() {
     let bench = Bench::new();
@@ -79,7 +79,6 @@ async fn first_pass_of_an_empty_source_is_refused_inside_another_source() {
     assert_eq!(fs::read_dir(bench.path("theirs")).unwrap().count(), 0);
 }
 
-// Promise: ownership/buckets
 #[tokio::test(flavor = "multi_thread")]
 async fn probe_tells_a_second_name_from_a_second_server_and_leaves_nothing() {
     let one = Minio::start();
@@ -97,7 +96,6 @@ async fn probe_tells_a_second_name_from_a_second_server_and_leaves_nothing() {
     assert!(!overlaps(&two.location("data"), &expired).await);
 }
 
-// Promise: ownership/links
 #[tokio::test(flavor = "multi_thread")]
 async fn sftp_directory_is_judged_by_its_server() {
     let server = Sshd::start(&bed("sshd"), "");

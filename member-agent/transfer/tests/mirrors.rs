@@ -221,7 +221,6 @@ async fn a_rewritten_object_is_found_by_its_etag_alone() {
     assert_eq!((second.changes.changed, second.changes.unchanged), (1, 1));
 }
 
-// Promise: protection/attributes
 #[tokio::test(flavor = "multi_thread")]
 async fn attributes_follow_an_object_through_copies_renames_and_edits() {
     let minio = Minio::start();

@@ -142,7 +142,6 @@ async fn a_mirror_downloads_only_what_the_store_cannot_prove() {
     }
 }
 
-// Promise: protection/silent-changes
 #[tokio::test(flavor = "multi_thread")]
 async fn renames_are_no_losses_and_a_rewrite_of_the_same_size_and_time_gets_a_digest() {
     let minio = Minio::start();

@@ -115,7 +115,6 @@ mod tests {
 
     use super::*;
 
-    // Promise: protection/changes
     #[test]
     fn only_the_given_settings_change() {
         let old = json!({

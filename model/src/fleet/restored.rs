@@ -73,7 +73,8 @@ mod tests {
     use crate::protocol::desired::{DatasetKey, Endpoint, RepositoryTask, RepositoryWork, Work};
     use crate::uri::Uri;
 
-    // Promise: ownership/version-numbers
+    // So that it reuses no version number, a restored hub skips 1,000 numbers, plus ten for each second since the
+    // snapshot.
     #[test]
     fn dataset_is_rescanned_distrusts_its_copies_and_skips_version_numbers() {
         let never = json!({"metadata": {"name": "d"}, "spec": {}});

@@ -297,8 +297,7 @@ fn a_restore_takes_only_snapshots_of_namespaces_where_its_creator_may_restore() 
     restore(&ann, &format!("{by_id} --from default/d")).unwrap();
 }
 
-// Promise: ownership/adopted-claims
-// Promise: ownership/rights
+// To adopt a Storage, you need the right to `update` it, and the right to create each dataset that is missing.
 #[test]
 fn an_adoption_needs_the_rights_to_the_storage_and_to_each_dataset() {
     let up = Up::start_open(1, &["a"]);

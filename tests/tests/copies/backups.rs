@@ -47,7 +47,6 @@ fn folder(uri: &str) -> PathBuf {
     uri.strip_prefix("file://").unwrap_or_else(|| panic!("{uri} is not a local directory")).into()
 }
 
-// Promise: backups/links
 // Promise: datasets/outward-links
 #[test]
 fn every_link_of_a_folder_is_backed_up_and_restored() {
@@ -74,7 +73,8 @@ fn every_link_of_a_folder_is_backed_up_and_restored() {
     }
 }
 
-// Promise: backups/password-file
+// Fluvial trims the white space around the text of a password file, as restic does. It also tries the untrimmed text
+// when it opens a repository.
 #[test]
 fn password_files_are_read_as_restic_reads_them_and_open_existing_repositories() {
     let up = Up::start(1, &["a"]);
@@ -160,7 +160,6 @@ fn s3_backup_restores_to_another_cluster_and_a_new_federation() {
     assert_eq!(tree::difference(&source, &folder(&other.api.home("tree", "disk"))), "");
 }
 
-// Promise: backups/lost-pack
 #[test]
 fn a_pack_that_a_bucket_has_lost_is_named_and_can_be_put_back() {
     let minio = Minio::start();
@@ -271,7 +270,8 @@ fn retention_check_and_repository_errors_are_reported() {
     assert_eq!((&condition["status"], &condition["reason"]), (&"False".into(), &"Damaged".into()));
 }
 
-// Promise: backups/read-only-repository
+// A restore or a check reads a repository without a lock if it cannot write one, because the disk is full or
+// write-protected, or the keys may only read.
 #[test]
 fn a_repository_on_a_full_or_read_only_disk_is_restored_and_checked() {
     let up = Up::start(1, &["a"]);
@@ -319,7 +319,6 @@ fn a_mount_point_is_refused_as_the_target_of_a_restore() {
     assert!(!up.folder().join("spare.partial").exists(), "files were written to the other file system");
 }
 
-// Promise: backups/late-secret
 #[test]
 fn a_repository_becomes_ready_when_its_secret_is_created() {
     let up = Up::start(1, &["a"]);
@@ -471,7 +470,6 @@ fn dataset_is_rolled_back_while_mounted() {
     api.fluvial(&["unmount", mount.directory.to_str().unwrap()]).unwrap();
 }
 
-// Promise: backups/create-once
 #[test]
 fn volumes_that_are_not_mounted_replace_no_version_copy_or_backup() {
     let up = Up::start(1, &["a"]);
@@ -536,7 +534,8 @@ fn a_backup_records_its_version_without_a_sync() {
     snapshots_are(both);
 }
 
-// Promise: backups/source-first
+// A backup reads from a copy only after it has looked for changes at the sources. It leaves out the files that other
+// people have put into that copy.
 #[test]
 fn backup_looks_at_the_source_first_and_names_the_version_if_that_is_gone() {
     let up = Up::start(1, &["a"]);
@@ -564,7 +563,6 @@ fn backup_looks_at_the_source_first_and_names_the_version_if_that_is_gone() {
     assert_eq!(status["snapshot"]["files"], 3);
 }
 
-// Promise: backups/incomplete-restore
 // Promise: backups/incomplete-snapshot
 #[test]
 fn backup_with_a_bad_file_is_incomplete_and_so_is_its_restore() {

@@ -26,8 +26,8 @@ fn assert_kubectl_refuses(api: &Api, kind: &str, name: &str, loss: &str) {
     assert!(api.get(kind, name).is_some());
 }
 
+// A source or a copy that cannot be read holds nothing. A deletion that relies on a source has it scanned first.
 // Promise: protection/allow-loss
-// Promise: protection/unreadable
 #[test]
 fn the_only_copy_of_a_source_that_has_just_vanished_needs_consent() {
     let (up, source) = fleet();
@@ -114,7 +114,7 @@ fn a_new_dataset_inherits_no_cache_rule_or_follower_of_a_deleted_one() {
     assert_eq!(api.get("placement", "both").unwrap()["spec"]["datasets"]["names"], serde_json::json!(["other"]));
 }
 
-// Promise: backups/source-gone
+// A backup fails with `SourceUnreadable` if the sources cannot be listed. With `--allow-stale`, it reads a copy.
 #[test]
 fn a_backup_fails_without_its_source() {
     let (up, source) = fleet();

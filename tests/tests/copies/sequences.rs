@@ -24,7 +24,6 @@ fn no_sequence_of_commands_loses_data() {
     assert!(status.success(), "sequences: {status}");
 }
 
-// Promise: ownership/restore-points
 #[test]
 fn restore_points_hold_after_a_second_mishap() {
     let cases = std::fs::read_dir(repo_root().join("tests/sequences/cases")).unwrap();

@@ -270,7 +270,6 @@ fn keys_have_their_users_permissions_and_are_revoked_with_them() {
     });
 }
 
-// Promise: protection/silent-changes
 #[test]
 fn a_version_keeps_its_names_and_etags_when_it_is_copied() {
     let up = Up::start(1, &["a"]);

@@ -20,7 +20,8 @@ fn write_snapshot(target: &Target, handle: &Handle, make: impl Fn(&dyn Fn(Value)
     summarize(&repository.commit(snapshot).unwrap()).id
 }
 
-// Promise: backups/links
+// A backup keeps a symbolic link as a link, wherever it points, if its target is UTF-8. A restore writes nothing
+// through a link, and refuses a snapshot of another program that would need it to.
 #[test]
 fn a_restore_writes_nothing_through_a_link_of_a_crafted_snapshot() {
     let runtime = tokio::runtime::Runtime::new().unwrap();
@@ -68,7 +69,6 @@ fn a_restore_writes_nothing_through_a_link_of_a_crafted_snapshot() {
     assert_eq!(fs::read_link(folder.path().join("honest/a")).unwrap(), outside);
 }
 
-// Promise: backups/empty-password
 #[test]
 fn an_empty_password_opens_a_repository_but_creates_none() {
     let runtime = tokio::runtime::Runtime::new().unwrap();

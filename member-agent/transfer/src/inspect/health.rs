@@ -116,7 +116,8 @@ pub async fn check_copies(storage: &Location, copies: Vec<CheckedCopy>) -> Resul
 mod tests {
     use super::*;
 
-    // Promise: protection/absent
+    // A Storage and its copies are `Unreachable` while the Storage does not answer, or while its folder is empty, which
+    // is how an unmounted volume looks. The copies count again when the Storage is back.
     #[tokio::test]
     async fn a_missing_copy_is_told_from_a_missing_volume() {
         let directory = tempfile::tempdir().unwrap();

@@ -293,6 +293,7 @@ mod tests {
         }
     }
 
+    // A version that was current for a long time outlasts the short-lived versions after it.
     // Promise: protection/thinning
     #[test]
     fn the_last_version_before_damage_outlasts_it_at_any_speed() {
@@ -305,7 +306,8 @@ mod tests {
         }
     }
 
-    // Promise: protection/silent-changes
+    // If a file's bytes change while its size and time stay the same, as on a faulty disk, thinning spares the restore
+    // point from before that change.
     #[test]
     fn the_version_before_a_silent_change_is_not_thinned() {
         let mut dataset = Protected::new(7 * DAY);

@@ -41,7 +41,6 @@ fn one_content_is_one_version_whoever_sees_it() {
     assert_eq!((numbers(status), status.rewrites), (vec![1, 2], None));
 }
 
-// Promise: protection/silent-changes
 #[test]
 fn other_bytes_of_the_same_size_and_time_are_another_version_with_other_etags() {
     let status = &mut DatasetStatus::default();

@@ -106,6 +106,8 @@ fn invalid_descriptions_are_skipped_with_the_value() {
     }
 }
 
+// When adoptions are merged, the newer description wins. New versions skip 1,000 numbers, which the lost hub may have
+// used, and an adopted version gets a new number if its own is taken.
 // Promise: ownership/merging
 #[test]
 fn storages_merge_in_either_order_and_only_once() {
@@ -128,7 +130,8 @@ fn storages_merge_in_either_order_and_only_once() {
     assert_eq!([99, 4].map(|seed| status.version_of(&root(seed)).unwrap().number), [4, 1004]);
 }
 
-// Promise: ownership/existing
+// A dataset that you have already created again takes over the adopted history only if it has the same sources and no
+// tagged versions of its own.
 #[test]
 fn dataset_of_the_same_name_takes_the_history_only_if_it_has_nothing_to_lose() {
     let found = described(&lost("one", 3));
@@ -142,6 +145,7 @@ fn dataset_of_the_same_name_takes_the_history_only_if_it_has_nothing_to_lose() {
     assert!(run("one", Some(&again), &found).0.notes[0].contains("other sources"));
 }
 
+// If a pass or a cutover followed its description, a copy is adopted as `Incomplete` or as the dataset's source.
 // Promise: ownership/checks
 #[test]
 fn claim_and_listing_decide_the_state() {
@@ -194,7 +198,7 @@ fn copy_at_the_place_of_another_dataset_is_skipped() {
     assert!(dataset.is_none() && adoption.notes[0].contains("overlaps the source of dataset heir"), "{adoption:?}");
 }
 
-// Promise: ownership/restore-points
+// The restore points come back too, even if their time has passed since the hubs were lost.
 #[test]
 fn a_restore_point_whose_time_has_passed_comes_back_with_its_full_time() {
     let mut world = lost("one", 2);

@@ -348,8 +348,9 @@ fn a_copy_outside_the_grant_is_replaced_and_stays() {
     assert!(problem.contains("Storage one (its AccessGrants: europe)") && !problem.contains("four"), "{problem}");
 }
 
+// A new copy gets the current version first. Tagged versions and restore points are then stored beside the copy, so a
+// program that reads the copy never sees an older file.
 // Promise: protection/restore-points
-// Promise: protection/tags
 #[test]
 fn a_new_copy_gets_the_accepted_version_first_and_earlier_ones_beside_it() {
     let mut world = World::protected();
@@ -387,7 +388,8 @@ fn an_older_agent_takes_tags_in_order_and_never_goes_back_for_one() {
     assert_eq!(world.step(), ["import@1 three"]);
 }
 
-// Promise: protection/interrupted
+// If the source is lost during a pass, the rule leaves the half-updated copy as it is, and keeps the last complete
+// version as a restore point.
 #[test]
 fn a_copy_whose_pass_lost_the_source_is_left_alone() {
     // In the second case the copy has not kept the last complete version, `r2`, as with a hub from a release without
@@ -472,7 +474,6 @@ fn the_plan_names_the_copies_and_restore_points_that_a_change_gives_up() {
     assert_eq!((plan.removes, plan.restore_points, plan.expiring_restore_points), (vec!["two".to_owned()], 1, 1));
 }
 
-// Promise: protection/registered
 #[test]
 fn a_registered_storage_is_used_only_if_the_rule_asks_for_it_or_uses_it_already() {
     let register = |world: &mut World| {
@@ -494,7 +495,8 @@ fn a_registered_storage_is_used_only_if_the_rule_asks_for_it_or_uses_it_already(
     assert_eq!((world.settle(), world.problem()), (vec![], String::new()));
 }
 
-// Promise: protection/stalled
+// A rule that cannot go on without a user gets the condition `Stalled`, and a wait for it fails. Repeating the command
+// makes the hub try again.
 #[test]
 fn a_rule_is_stalled_only_after_its_obstacle_has_lasted_at_its_present_generation() {
     let mut world = World::new(&json!({ "copies": 5 }));
@@ -561,7 +563,8 @@ fn a_storage_that_keeps_refusing_passes_is_replaced() {
     assert_eq!(chosen(&mut world), ["two"]);
 }
 
-// Promise: protection/broken
+// A rule is not met while every copy is known to lack a file of a restore point, or while a verification has not ended
+// within a second `verifyEvery`.
 #[test]
 fn a_rule_is_not_met_while_a_verification_does_not_end() {
     let mut world = World::protected();
@@ -612,7 +615,6 @@ fn a_dataset_with_two_copies_is_at_risk_if_its_rule_is_not_met_or_its_source_is_
     assert!(risk(&world).contains("its source cannot be read"), "{}", risk(&world));
 }
 
-// Promise: protection/paths
 #[test]
 fn a_copy_at_a_named_path_stays_when_the_rule_names_another_place() {
     let mut world = World::new(&json!({ "copies": 1, "storages": { "names": ["one"], "paths": { "one": "d" } } }));
@@ -622,7 +624,7 @@ fn a_copy_at_a_named_path_stays_when_the_rule_names_another_place() {
     assert_eq!(world.homes(), ["one Ready", "two Ready"]);
 }
 
-// Promise: protection/several-rules
+// Rules on one dataset share their copies. If they name different paths in one Storage, only the older rule can use it.
 #[test]
 fn rules_share_the_copy_in_a_storage_and_the_older_one_decides_its_path() {
     let spec = json!({ "copies": 1, "storages": { "names": ["one"], "paths": { "one": "first" } } });
@@ -653,7 +655,8 @@ fn draining() -> World {
     world
 }
 
-// Promise: protection/shortening
+// A shorter `keep` also applies to the existing restore points, and the hub warns of that. If the rule only omits
+// `keep`, so that the default would shorten their time, the hub refuses it.
 #[test]
 fn a_shorter_keep_applies_to_the_existing_restore_points() {
     let mut world = World::protected();
@@ -666,7 +669,8 @@ fn a_shorter_keep_applies_to_the_existing_restore_points() {
     assert_eq!(world.restore_points(), [2]);
 }
 
-// Promise: protection/drain-target
+// Without a rule, a drain prefers a Storage that has no copy of the dataset; otherwise two copies become one. A copy
+// that is a dataset's source stays until you cut the dataset over again.
 #[test]
 fn a_drain_merges_two_copies_only_if_no_other_storage_is_left() {
     let drain = |mut world: World| {
@@ -685,7 +689,6 @@ fn a_drain_merges_two_copies_only_if_no_other_storage_is_left() {
     assert_eq!(drain(world), ["verify two"]);
 }
 
-// Promise: protection/drain-target
 #[test]
 fn a_drain_leaves_a_copy_that_is_the_source_and_asks_for_a_cutover() {
     let mut world = draining();

@@ -155,7 +155,6 @@ fn source_agent_backs_up_to_a_shared_object_store() {
     assert_eq!(again.spec, world.dataset.spec, "the catalog entry round-trips");
 }
 
-// Promise: backups/new-repository
 #[test]
 fn a_backup_waits_until_its_repository_is_created_or_has_failed() {
     let mut world = world("s3://bucket/r", "");
@@ -175,7 +174,6 @@ fn a_backup_waits_until_its_repository_is_created_or_has_failed() {
     }
 }
 
-// Promise: backups/links
 #[test]
 fn a_running_backup_of_a_folder_keeps_asking_for_all_links() {
     let world = world("s3://bucket/r", "");
@@ -350,7 +348,8 @@ fn one_failed() -> Summary {
     Summary { failed: 1, reasons: [("Archived".into(), 1)].into(), examples: vec!["cold".into()], ..Summary::default() }
 }
 
-// Promise: backups/incomplete-restore
+// A restore from an incomplete snapshot restores the files that the snapshot has, names the missing ones, and fails as
+// `Incomplete`. If the dataset already has copies, the restore replaces none of them, and fails with `PartOfVersion`.
 #[test]
 fn incomplete_snapshot_is_restored_but_replaces_no_copy() {
     let world = world("s3://bucket/r", "");
@@ -503,7 +502,6 @@ fn stale_report_is_ignored_and_failure_sets_the_condition() {
     assert_eq!(world.maintenance_plan(None, None).status.conditions[0].reason, "NoCluster");
 }
 
-// Promise: backups/late-secret
 #[test]
 fn repository_that_could_not_be_opened_becomes_ready_when_its_secret_arrives() {
     let mut world = world("file:///r", "b");
@@ -519,7 +517,8 @@ fn repository_that_could_not_be_opened_becomes_ready_when_its_secret_arrives() {
     assert_eq!((next.status.conditions[0].status, next.assignment), (ConditionStatus::True, None));
 }
 
-// Promise: backups/create-once
+// If a repository disappears after it has been opened, for example because its volume is not mounted, Fluvial does not
+// create it again.
 #[test]
 fn repository_that_has_disappeared_is_not_created_again() {
     let mut world = world("file:///r", "b");
@@ -588,7 +587,6 @@ fn a_backup_says_what_holds_it_up_until_it_goes_on() {
     assert_eq!(reason_after(&world, Some(("Corrupt", false))), None, "it has failed");
 }
 
-// Promise: protection/passes
 #[test]
 fn a_backup_whose_copy_is_lost_goes_on_from_the_source() {
     let mut world = world("s3://bucket/r", "");

@@ -94,7 +94,6 @@ fn keys_move_out_of_default_while_a_copy_runs() {
     run(api, "sync d --to old --wait", true, &["32 unchanged"]);
 }
 
-// Promise: backups/earlier-namespaces
 // Promise: ownership/claims
 #[test]
 fn a_namespace_that_is_made_again_inherits_nothing() {

@@ -34,7 +34,8 @@ fn history(api: &Api, name: &str) -> Vec<Value> {
         .collect()
 }
 
-// Promise: ownership/adopted-claims
+// The adopting fleet can sync to the adopted copies without `--take-over`. The command warns that the old fleet can
+// then no longer update them.
 // Promise: ownership/checks
 // Promise: ownership/merging
 // Promise: ownership/no-secrets

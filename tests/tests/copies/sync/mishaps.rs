@@ -23,8 +23,9 @@ fn files_with(folder: &Path, text: &str) -> Vec<PathBuf> {
     String::from_utf8(found).unwrap().lines().map(PathBuf::from).collect()
 }
 
-// Promise: protection/broken
-// Promise: protection/lost-files
+// Going back and `dataset cp` take each file from any copy that has it. If no copy has a file intact, they and any
+// other cutover from a lost source name the file and fail. With `--allow-left-out`, a cutover goes on without such
+// files.
 #[test]
 fn going_back_gets_each_file_from_any_copy_and_lists_the_lost_ones() {
     let up = Up::start(1, &["a"]);
@@ -172,8 +173,9 @@ fn one_file_is_found_brought_back_and_erased() {
     assert_eq!(read("one/d/0"), "file 0");
 }
 
+// A file that changes during every attempt to read it does not stop the others. The copies keep its last whole
+// contents, and the rule is not met meanwhile.
 // Promise: protection/at-risk
-// Promise: protection/busy
 #[test]
 fn a_file_that_never_rests_does_not_stop_the_protection_of_the_others() {
     let up = Up::start(1, &["a"]);
@@ -203,7 +205,9 @@ fn a_file_that_never_rests_does_not_stop_the_protection_of_the_others() {
     assert_eq!(tree::difference(&source, &folder.join("two/d")), "");
 }
 
-// Promise: protection/attributes
+// If the source is a bucket, a rule's copies in buckets keep the content types, metadata and tags of objects. Folders
+// cannot keep them, so a cutover to a folder warns of the loss. So does a sync that can fill a bucket only from a
+// folder, and the dataset then has the condition `AttributesKept=False` until a sync from the source.
 #[test]
 fn copies_in_buckets_keep_the_attributes_of_objects() {
     let up = Up::start(1, &["a"]);
@@ -263,6 +267,8 @@ fn a_rule_repairs_an_object_that_has_rotted_on_the_disk_of_its_store() {
     assert!(minio.get_object("far", "d/large") == large);
 }
 
+// After `cutover --source-lost`, other files at the copy's path stay out of the dataset. If another copy has a later
+// version, that version stays a restore point or gets the tag `before-cutover-N`.
 // Promise: protection/source-lost
 #[test]
 fn a_cutover_to_an_older_copy_repairs_it_and_keeps_the_later_version() {

@@ -32,7 +32,6 @@ fn create_repository(api: &Api, folder: &Path, name: &str, place: &str, code: i3
 
 // Promise: ownership/overlap
 // Promise: ownership/removal
-// Promise: ownership/links
 #[test]
 fn sources_repositories_and_copies_are_spared_under_any_name() {
     let up = Up::start(1, &["a"]);
@@ -96,7 +95,8 @@ fn tag_is_read_in_the_copy_that_stays_before_another_is_removed() {
     run(api, "dataset cat d@paper:3", 0, "file 3");
 }
 
-// Promise: ownership/buckets
+// Two addresses of the same bucket are one place, and buckets of the same name on different servers are different
+// places.
 #[test]
 fn same_bucket_name_at_another_provider_is_another_place_and_claims_cost_few_requests() {
     let up = Up::start(1, &["a"]);
@@ -161,7 +161,6 @@ fn another_fleet_and_a_dataset_that_was_made_again_must_take_a_mirror_over() {
 // Promise: ownership/restored-hub
 // Promise: ownership/retention
 // Promise: ownership/take-over
-// Promise: ownership/version-numbers
 #[test]
 fn restored_hub_goes_on_where_the_claims_agree_and_nowhere_else() {
     let mut federation = Federation::start(1, &["a"]);
@@ -283,6 +282,7 @@ fn folder_stays_with_its_machine_and_its_file_system() {
     run(api, "sync d --to st --wait", 0, "verified 4 file");
 }
 
+// `--take-over` does not apply to the later passes of a follower.
 // Promise: ownership/take-over
 #[test]
 fn a_follower_takes_a_copy_over_only_in_its_first_pass() {

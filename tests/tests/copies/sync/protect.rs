@@ -19,7 +19,6 @@ fn follow_advice(api: &Api, message: &str) {
 }
 
 // Promise: protection/foreign-files
-// Promise: protection/paths
 #[test]
 fn copies_lie_where_the_command_says_and_refusals_change_nothing() {
     let up = Up::start(1, &["a"]);
@@ -56,9 +55,10 @@ fn copies_lie_where_the_command_says_and_refusals_change_nothing() {
     assert_eq!(surplus.trim(), "");
 }
 
+// A rule can name the directory of its copy in each Storage (`storages.paths`), as `protect --to FOLDER` does. The
+// directory cannot be a whole bucket, because its claim and its description are kept beside it. If you name another
+// place, the old copy stays.
 // Promise: protection/foreign-files
-// Promise: protection/paths
-// Promise: protection/stalled
 #[test]
 fn a_path_is_not_mistaken_for_another_and_a_manifest_replaces_no_foreign_file() {
     let up = Up::start(1, &["a"]);
@@ -80,8 +80,10 @@ fn a_path_is_not_mistaken_for_another_and_a_manifest_replaces_no_foreign_file() 
     assert_eq!(tree::difference(&source, &one.join("taken")), "");
 }
 
-// Promise: protection/registered
-// Promise: protection/restored
+// A rule does not take a copy that you have synced to a named version, as with `fluvial sync photos@3 --to ./rescue`.
+// Sync the copy without a version to release it.
+// A Storage that was registered for a folder or a URI may be a public bucket. A rule uses it only if the rule names it,
+// selects it by one of its labels, or keeps that dataset's copy there already.
 #[test]
 fn a_rule_takes_neither_a_registered_storage_nor_a_restored_copy() {
     let up = Up::start(1, &["a"]);
@@ -105,8 +107,9 @@ fn a_rule_takes_neither_a_registered_storage_nor_a_restored_copy() {
     run(api, "protect d --to one --to two --to public --wait", 0, "3 copies");
 }
 
-// Promise: protection/changes
-// Promise: protection/shortening
+// Repeating `fluvial protect` changes only the settings that you give, and keeps the filter of a protected folder. An
+// empty value, as in `--interval ''` or `--storage-selector ''`, restores a default. If `--to` names other places than
+// before and `--copies` is not given, the rule keeps one copy in each.
 #[test]
 fn options_that_are_not_given_stay_and_restore_points_go_only_on_request() {
     let up = Up::start(1, &["a"]);
@@ -132,7 +135,6 @@ fn options_that_are_not_given_stay_and_restore_points_go_only_on_request() {
     assert_eq!(column(api, points), ["2"]);
 }
 
-// Promise: protection/changes
 #[test]
 fn the_filter_of_a_protected_folder_stays() {
     let up = Up::start(1, &["a"]);
@@ -148,6 +150,7 @@ fn the_filter_of_a_protected_folder_stays() {
     assert!(folder.join("disk/work/text").exists() && !folder.join("disk/work/key").exists());
 }
 
+// At a path that a rule names, its first sync takes over equal files.
 // Promise: protection/foreign-files
 #[test]
 fn a_copy_that_another_tool_made_is_taken_over_only_if_it_is_equal() {
@@ -163,7 +166,7 @@ fn a_copy_that_another_tool_made_is_taken_over_only_if_it_is_equal() {
     run(&up.api, &protect, 0, "1 copy of version 1");
 }
 
-// Promise: protection/existing
+// A copy from before the rule counts only after one more sync, which writes whatever it has lost meanwhile.
 #[test]
 fn a_copy_that_has_lost_its_files_unwatched_is_refilled_before_it_counts() {
     let up = Up::start(1, &["a"]);

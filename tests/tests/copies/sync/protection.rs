@@ -30,6 +30,7 @@ fn priced_storage(api: &Api, folder: &Path, name: &str, more: &str) {
     run(api, &format!("storage create {name} --cluster a --uri {}/{name} {more}", folder.display()), 0, "created");
 }
 
+// The plan names the copies that a rule will remove.
 // Promise: protection/follows
 // Promise: protection/removal
 // Promise: protection/repair
@@ -108,8 +109,8 @@ fn rule_chooses_follows_and_repairs_and_keeps_damage_from_spreading() {
     assert_eq!(column(api, HOMES), ["d cheap Ready", "d one Ready"]);
 }
 
+// You can change the `spec.cluster` and the keys of a Storage in a bucket, and the Storage keeps its copies.
 // Promise: protection/drain
-// Promise: protection/set
 #[test]
 fn drain_moves_copies_with_their_tags_and_a_bucket_changes_its_cluster() {
     let up = Up::start(1, &["a", "b"]);
@@ -138,8 +139,7 @@ fn drain_moves_copies_with_their_tags_and_a_bucket_changes_its_cluster() {
     assert_eq!(minio.get_object("new", "d/0"), b"second");
 }
 
-// Promise: protection/absent
-// Promise: protection/passes
+// A migration or a backup that reads from a copy switches to the source if that copy stops answering.
 #[test]
 fn migration_reads_the_source_when_the_copy_does_not_answer() {
     let up = Up::start(1, &["a"]);
@@ -160,7 +160,7 @@ fn migration_reads_the_source_when_the_copy_does_not_answer() {
     until_rows(api, HOMES, &["d far Ready", "d one Ready"]);
 }
 
-// Promise: ownership/new-tags
+// `fluvial dataset tag` warns if it could not record the tag in the claim of a copy.
 // Promise: protection/at-risk
 // Promise: protection/choice
 // Promise: protection/return

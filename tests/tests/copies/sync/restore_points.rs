@@ -54,12 +54,12 @@ pub(super) fn rot(path: &Path) {
     fs::File::open(path).unwrap().set_modified(time).unwrap();
 }
 
+// If the dataset has a rule, `cutover --undo` gives the version that was written since the cutover the tag
+// `before-undo-N`.
 // Promise: protection/going-back
 // Promise: protection/restore-points
-// Promise: protection/shortening
 // Promise: protection/source-lost
 // Promise: protection/thinning
-// Promise: protection/undo
 #[test]
 fn slow_ransomware_reaches_every_copy_and_one_command_brings_the_files_back() {
     let up = Up::start(1, &["a"]);
@@ -109,8 +109,9 @@ fn slow_ransomware_reaches_every_copy_and_one_command_brings_the_files_back() {
     until_rows(api, "select count(*) from versions where restore_point", &["1"]);
 }
 
+// The alarm works even while the copies are unreachable, and its message gives the commands that accept the change and
+// that go back.
 // Promise: ownership/unmounted
-// Promise: protection/absent
 // Promise: protection/damage
 #[test]
 fn copies_that_were_away_during_an_attack_are_neither_replaced_by_damage_nor_removed() {
@@ -142,7 +143,6 @@ fn copies_that_were_away_during_an_attack_are_neither_replaced_by_damage_nor_rem
     assert_eq!(tree::difference(&folder.join("good"), &folder.join("two/d")), "");
 }
 
-// Promise: protection/tags
 #[test]
 fn a_mirror_gets_earlier_versions_through_a_relay_without_going_back() {
     let up = Up::start(1, &["a", "b"]);
@@ -181,8 +181,8 @@ fn a_mirror_gets_earlier_versions_through_a_relay_without_going_back() {
     assert_eq!(run(api, "dataset cat d@grown:added", 0, ""), "first");
 }
 
-// Promise: protection/lost-files
-// Promise: protection/per-file
+// If no other place can be read, the intact files of a `Damaged` copy and of its tags stay readable. A damaged file is
+// not served.
 #[test]
 fn one_bad_file_costs_one_file() {
     let up = Up::start(1, &["a"]);
@@ -223,7 +223,7 @@ fn a_drain_stops_at_a_version_that_it_cannot_move() {
     assert_eq!(fs::read_to_string(folder.join("one/d/9")).unwrap(), "file 9");
 }
 
-// Promise: protection/returned
+// A copy that comes back from an outage in an older state, as from a snapshot of its volume, is repaired by its rule.
 // Promise: protection/room
 // Promise: protection/damage
 #[test]
@@ -269,7 +269,8 @@ fn a_storage_that_returns_old_is_repaired_and_a_full_one_pauses_the_rule() {
     until_file(&folder.join("one/d/moved/0"), "third");
 }
 
-// Promise: ownership/catching-up
+// The restored hub reads the description of a copy that has changed since the snapshot, so the copy's newer versions
+// and tags can be read. After `storage adopt`, or `cutover --source-lost` for the dataset, the hub uses the copy again.
 #[test]
 fn a_restored_hub_takes_the_description_of_a_copy_that_is_ahead() {
     let mut federation = Federation::start(1, &["a"]);
@@ -311,7 +312,8 @@ fn a_restored_hub_takes_the_description_of_a_copy_that_is_ahead() {
     until_file(&folder.join("two/d/1"), "after the loss");
 }
 
-// Promise: ownership/chains
+// A synced copy can be the source of a second dataset. Syncs keep updating the copy, and it cannot be removed while the
+// second dataset exists.
 #[test]
 fn a_mirror_is_kept_up_to_date_for_a_dataset_that_was_made_on_it() {
     let up = Up::start(1, &["a"]);

@@ -194,7 +194,8 @@ fn a_storage_without_room_for_old_files_gets_the_new_ones_and_says_so() {
     run(api, "verify d", 0, "is intact");
 }
 
-// Promise: protection/archives
+// A rule does not sync to a copy that has files which `--no-delete` has left there, because no version has them.
+// `protect` refuses, and names the sync that would remove them.
 #[test]
 fn a_rule_does_not_take_over_an_archive() {
     let up = Up::start(1, &["a"]);

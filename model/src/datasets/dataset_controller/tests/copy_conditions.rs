@@ -24,6 +24,7 @@ fn message_of(status: &DatasetStatus, kind: &str) -> Option<String> {
     Some(condition.message.clone())
 }
 
+// A replaced copy that has become a source stays in place, and the condition `UntrackedCopies` lists it.
 // Promise: ownership/removal
 #[test]
 fn a_replaced_copy_that_has_become_a_source_stays_and_is_listed() {
@@ -52,7 +53,8 @@ fn describe(world: &mut World, problem: Option<Problem>) {
     world.dataset.status = Some(world.plan().status);
 }
 
-// Promise: ownership/described
+// If a description cannot be written, the dataset's condition `CopiesDescribed` gives the reason, and `fluvial verify`
+// retries it.
 #[test]
 fn a_description_that_fails_is_reported_and_written_again_after_a_verification() {
     let mut world = with_copy(CopyState::Ready);

@@ -32,7 +32,8 @@ impl Drop for Volume {
     }
 }
 
-// Promise: ownership/remembered-disks
+// A sync fails while a file system that its agent has written the target to is not mounted, until you give
+// `--take-over`. A folder that was only deleted is filled again.
 #[test]
 fn unmounted_disk_fails_at_once_and_a_deleted_folder_is_filled_again() {
     let up = Up::start(1, &["a"]);

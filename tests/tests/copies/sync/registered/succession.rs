@@ -9,7 +9,8 @@ use serde_json::json;
 use super::fixture::{fails, files_below, folder, names, register, syncs};
 use crate::copies::sync::run;
 
-// Promise: ownership/inherited-files
+// When a sync continues a copy or takes it over, the files of the earlier copy become its own. It removes those that
+// its source lacks, within the limit on deletions, and leaves other people's files alone.
 // Promise: ownership/same-source
 #[test]
 fn another_fleet_continues_the_copy_of_the_same_source() {
@@ -55,7 +56,6 @@ fn another_fleet_continues_the_copy_of_the_same_source() {
     syncs(&second.api, "other", "site:www", json!({ "takeOver": true }), "1 removed");
 }
 
-// Promise: ownership/inherited-files
 // Promise: ownership/same-source
 #[test]
 fn another_source_inherits_a_copy_only_with_consent() {
@@ -123,7 +123,8 @@ fn sources_share_a_directory_and_each_removes_only_its_own_files() {
     assert_eq!(names(&disk.join("all")), "inner/z1 x1 x3 y1 y2");
 }
 
-// Promise: ownership/no-local-paths
+// The records of a dataset that was registered for a location name no local path. After `storage adopt`, its versions
+// can be read at once, and `fluvial dataset set-source` gives it its source again.
 #[test]
 fn records_name_no_local_path_and_can_be_adopted() {
     let old = Up::start(1, &["a"]);

@@ -245,6 +245,7 @@ mod tests {
         assert!(tag_problem("2026-12-30T08:00").is_some());
     }
 
+    // Lists of the files at a time need no copy. A time in the future is refused.
     // Promise: protection/times
     #[test]
     fn a_time_names_the_newest_stored_version_that_is_not_later() {
