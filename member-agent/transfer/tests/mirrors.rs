@@ -529,7 +529,8 @@ async fn removals_can_come_first_and_renames_still_cost_nothing() {
     assert!(at("DELETE /bucket/mirror/dumps/old") < at("PUT /bucket/mirror/new"), "{asked:?}");
 }
 
-// Promise: routes/through-suggested
+// If the way from the source has a price, a dry run reads a sample of at most a hundredth of the bytes and at most 4
+// MiB. It suggests `--through` if the sample compresses.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_dry_run_samples_at_most_a_hundredth_and_four_mebibytes() {
     static SAMPLED_BYTES: AtomicU64 = AtomicU64::new(0);

@@ -42,9 +42,8 @@ fn until(api: &Api, (kind, name): (&str, &str), field: &str, expected: impl Into
 
 const QUOTA: (&str, &str) = ("quota", "q");
 
+// `maxPriority` is checked when an operation is created, and when its priority is raised.
 // Promise: limits/checked-first
-// Promise: limits/priority
-// Promise: limits/reserved
 #[test]
 fn copies_and_restores_stay_within_the_quota() {
     let up = Up::start(1, &["a"]);

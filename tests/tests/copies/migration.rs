@@ -183,7 +183,6 @@ fn migration_within_one_store_uses_server_side_copy() {
     assert_eq!(tree::difference(&source, &folder(&api.home("tree", "disk"))), "");
 }
 
-// Promise: limits/lowest
 #[test]
 fn the_lowest_of_several_quotas_refuses_a_migration() {
     let up = Up::start(1, &["a"]);

@@ -302,7 +302,6 @@ async fn a_stored_default_role_gets_its_rules_back_unless_autoupdate_is_off() {
     }
 }
 
-// Promise: limits/objects
 #[tokio::test(flavor = "multi_thread")]
 async fn quota_holds_under_concurrent_creates() {
     let hub = Hub::start().await;

@@ -149,7 +149,6 @@ mod tests {
         started.elapsed().as_secs()
     }
 
-    // Promise: routes/slow-line
     #[tokio::test(start_paused = true)]
     async fn connections_end_together_once_their_line_is_silent_and_not_while_it_is_slow() {
         let line = Line::new();

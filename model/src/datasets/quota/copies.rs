@@ -79,7 +79,8 @@ mod tests {
         Request { before, after, is_listed: true, keeps_versions: false }
     }
 
-    // Promise: limits/reserved
+    // A running copy reserves the space by which it will grow. Another copy that would fit only without this
+    // reservation waits until the first ends.
     #[test]
     fn a_second_copy_waits_for_the_first_and_is_judged_by_its_result() {
         let first = allow(&usage(0, 0), listed(0, 60));

@@ -26,7 +26,6 @@ impl<'a> Limit<'a> {
 mod tests {
     use super::*;
 
-    // Promise: limits/lowest
     #[test]
     fn the_lowest_of_several_quotas_applies() {
         let quotas = [("unset", None), ("wide", Some(9)), ("narrow", Some(5)), ("wider", Some(20))]

@@ -33,7 +33,6 @@ fn path(clusters: &BTreeMap<String, Cluster>) -> Result<Path, String> {
     between("a", "b", clusters, Scope::of(&Grants::default(), &ObjectMeta::default()))
 }
 
-// Promise: routes/through-a-hub
 #[test]
 fn a_hub_connects_agents_that_have_no_address_for_each_other() {
     let hub = HubRelay { bytes_per_second: Some(100 << 20), ..HubRelay::default() };

@@ -14,10 +14,10 @@ use tokio::net::{TcpListener, TcpStream};
 
 use super::{same, two_disks, two_disks_of};
 
+// Two agents that only dial out can copy through a hub, and the plan says so.
+// A copy continues after a restart of the hub or of either agent.
 // Promise: inspections/relays
 // Promise: routes/limit
-// Promise: routes/restarts
-// Promise: routes/through-a-hub
 #[test]
 fn a_copy_through_the_hub_keeps_its_work_when_the_hub_or_an_agent_is_killed() {
     let mut federation = Federation::start_with(1, &[], &["--relay-limit=6MiB/s"]);
@@ -52,7 +52,8 @@ fn a_copy_through_the_hub_keeps_its_work_when_the_hub_or_an_agent_is_killed() {
     same(&federation, &source);
 }
 
-// Promise: routes/found-out
+// Agents use a hub only if no direct connection succeeds. `fluvial describe` names the connection, and `fluvial doctor`
+// shows why the direct one failed. Once the direct way works, later copies take it.
 #[test]
 fn an_address_that_leads_nowhere_is_named_and_the_hub_takes_over() {
     let (closed, _socket) = closed_address();
@@ -105,7 +106,7 @@ fn a_copy_moves_to_the_hub_when_the_direct_line_goes_silent() {
     same(&federation, &source);
 }
 
-// Promise: routes/slow-line
+// A relay stays up as long as bytes arrive, however slowly. It counts as cut after 15 s without any.
 #[test]
 fn a_copy_at_the_lowest_limit_of_a_hub_never_breaks() {
     let mut federation = Federation::start_with(1, &[], &["--relay-limit=1Mi"]);
@@ -143,7 +144,6 @@ async fn balance(listener: TcpListener, hubs: Vec<String>, sent: Arc<AtomicU64>)
     }
 }
 
-// Promise: routes/several-hubs
 #[test]
 fn agents_meet_behind_a_load_balancer_that_sends_them_to_different_hubs() {
     let runtime = tokio::runtime::Runtime::new().unwrap();

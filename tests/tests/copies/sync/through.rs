@@ -45,7 +45,6 @@ fn wire_and_saved(api: &Api, operation: &str) -> [u64; 2] {
 }
 
 // Promise: routes/through
-// Promise: routes/through-suggested
 #[test]
 fn a_relay_is_suggested_where_it_pays_and_sends_fewer_bytes() {
     let old = MemoryS3::start();
@@ -103,7 +102,6 @@ fn parts_that_were_sent_before_a_pause_are_not_counted_as_saved() {
     assert!(wire < SIZE && saved == 0, "{wire} on the wire, {saved} saved");
 }
 
-// Promise: routes/through-several
 #[test]
 fn a_rule_relays_only_to_the_storages_of_other_clusters() {
     let old = MemoryS3::start();

@@ -92,7 +92,6 @@ fn choose(pass: &Pass) -> Result<Vec<Slice>, TransferError> {
 mod tests {
     use super::*;
 
-    // Promise: routes/through-suggested
     #[test]
     fn a_sample_takes_at_most_a_hundredth_and_four_mebibytes() {
         let cases = [

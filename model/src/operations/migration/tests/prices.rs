@@ -63,7 +63,6 @@ fn a_bucket_is_priced_by_where_it_is_and_not_by_who_lists_it() {
 }
 
 // Promise: limits/budget
-// Promise: limits/unknown-place
 #[test]
 fn an_unknown_cost_passes_no_limit() {
     let mut world = clouds("");
@@ -146,7 +145,6 @@ fn a_second_operation_waits_only_for_a_copy_that_will_be_cheaper() {
     }
 }
 
-// Promise: routes/through-suggested
 #[test]
 fn a_dry_run_takes_a_sample_only_if_the_way_has_a_price() {
     for (price, expected) in [(0.09, true), (0.0, false)] {
@@ -194,7 +192,8 @@ fn a_named_relay_reads_the_source_or_the_sync_says_why_it_cannot() {
     assert!(status(&folder).message.ends_with("b does not reach file:///data"));
 }
 
-// Promise: limits/unknown-place
+// A source whose site is unknown gets the caps and windows of the cluster that lists it. Its price is known only if a
+// Link from `*` is the most expensive of those that could apply.
 #[test]
 fn a_source_at_an_unknown_site_gets_the_links_of_the_cluster_that_lists_it() {
     let mut world = clouds("");
