@@ -63,7 +63,7 @@ fn malformed_token_is_rejected_with_the_reason() {
     }
 }
 
-// Promise: security/hashed-tokens
+// Promise: security/join-token
 #[test]
 fn hub_stores_only_a_hash_of_the_secret() {
     let token = token(1);

@@ -645,7 +645,8 @@ async fn joining_creates_a_private_data_directory() {
     assert_eq!(bed.data().metadata().unwrap().mode() & 0o777, 0o700);
 }
 
-// Promise: hub-limits/scan-turns
+// Namespaces take turns in the planner's queue and at each agent's scans, so one with a thousand new datasets does not
+// hold up another.
 #[tokio::test(flavor = "multi_thread")]
 async fn hanging_scans_of_one_namespace_do_not_hold_up_another() {
     let bed = Bed::new().await;

@@ -133,7 +133,6 @@ mod tests {
         assert!(matches!(check(dir.path(), 1, "b", &log), Err(MarkerError::Foreign { .. })));
     }
 
-    // Promise: hubs/store-lock
     #[test]
     fn a_directory_in_use_is_refused() {
         let dir = tempfile::tempdir().unwrap();

@@ -398,7 +398,7 @@ async fn the_leader_backs_off_from_a_stopped_follower() {
     }
 }
 
-// Promise: hubs/unreachable-leader
+// With three or more hubs, a leader that no other hub can connect to hands its leadership over.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_leader_that_nobody_can_connect_to_steps_down() {
     let dir = tempfile::tempdir().unwrap();

@@ -89,7 +89,6 @@ fn number(variable: &str) -> Option<u64> {
     std::env::var(variable).ok()?.parse().ok()
 }
 
-// Promise: hubs/catalog-rebuild
 #[tokio::test(flavor = "multi_thread")]
 async fn corruption_is_detected_or_harmless() {
     let clock = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap().subsec_nanos();
@@ -167,7 +166,7 @@ async fn corruption_is_detected_or_harmless() {
     assert!(noticed > 0 && harmless > 0);
 }
 
-// Promise: hubs/catalog-rebuild
+// At its start, a hub rebuilds a damaged catalog from the Raft snapshot and log, or refuses to run if it cannot.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_unclosed_catalog_is_reused_and_a_damaged_one_is_rebuilt_from_the_log() {
     let dir = tempfile::tempdir().unwrap();
@@ -194,7 +193,6 @@ async fn an_unclosed_catalog_is_reused_and_a_damaged_one_is_rebuilt_from_the_log
     }
 }
 
-// Promise: hubs/store-lock
 #[tokio::test(flavor = "multi_thread")]
 async fn the_store_of_a_running_node_cannot_be_opened_again() {
     let dir = tempfile::tempdir().unwrap();

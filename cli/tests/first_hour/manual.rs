@@ -214,8 +214,11 @@ fn pairs_of_the_previous_release_go_on_without_a_new_copy() {
     run_with_buckets(format!("EARLIER={}\n{script}", shell_words::quote(&earlier)));
 }
 
+// - `verify A B` needs no earlier sync. `--exclude` and `--include` choose its files, and it skips directories named
+//   `.fluvial-versions` at any depth.
+// - `fluvial ls LOCATION` shows what is there now, in path order. `--recursive` includes subdirectories. Entries that a
+//   sync would leave out are named in a warning.
 // Promise: inspections/comparison
-// Promise: inspections/listing
 // Promise: inspections/nothing-stored
 // Promise: inspections/one-location
 // Promise: inspections/same-plan
@@ -224,13 +227,16 @@ fn locations_are_previewed_listed_and_compared_without_registering_them() {
     run_with_buckets(read("cli/tests/first_hour/inspections.sh"));
 }
 
-// Promise: local-fleet/dry-run
-// Promise: local-fleet/gone
-// Promise: local-fleet/inheritance
-// Promise: local-fleet/one-start
-// Promise: local-fleet/port
-// Promise: local-fleet/process-settings
+// - A fleet that is started for a dry run runs no stored work. It serves only that command and ends with it, even if
+//   the command is killed. Other commands that would start the fleet wait until then.
+// - A command that waits for the local fleet fails when the fleet has stopped.
+// - Commands that arrive together start one fleet. The others wait for it.
+// - If the fleet's port is taken, it runs on any free one, and updates its kubeconfig. The port stays if the fleet has
+//   several hubs, listens on more than the loopback interface, or was started with `--data-dir`.
+// - The fleet keeps the proxy variables and the umask that it was started with. A later command that sets other
+//   proxies, or has a stricter umask, prints a warning. A sync still applies its own umask to what it copies.
 // Promise: local-fleet/resumes
+// Promise: local-fleet/inheritance
 // Promise: local-fleet/unfinished
 #[test]
 fn a_fleet_that_a_command_starts_does_nothing_unasked() {

@@ -199,6 +199,8 @@ const SYSTEMD: &str = r#"mkdir bin photos && echo a >photos/a && unset FLUVIAL_U
     unit=.config/systemd/user/default.target.wants/fluvial.service
 "#;
 
+// Where no unit can be installed, the command says why and asks before it sets anything up. Without a terminal it
+// fails, unless the user has started the fleet with `fluvial up`: it then warns, also with `-q`.
 // Promise: local-fleet/asks
 #[test]
 fn without_systemd_protect_asks_before_it_sets_anything_up() {

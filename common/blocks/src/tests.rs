@@ -109,7 +109,8 @@ fn damage_anywhere_loses_at_most_some_blocks_and_they_can_be_put_again() {
     assert_eq!(after(&intact[1..]), 0);
 }
 
-// Promise: hubs/salvage
+// The readable blocks of a damaged database are copied into a new one, but only if that leaves 1 GiB free, or a quarter
+// of a small disk. Until then they are read from `damaged.db`, and the log says how much space is missing.
 #[test]
 fn a_damaged_database_is_read_in_place_until_there_is_room_to_salvage_it() {
     let folder = tempfile::tempdir().unwrap();

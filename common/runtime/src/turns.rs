@@ -142,7 +142,6 @@ mod tests {
         }
     }
 
-    // Promise: hub-limits/scan-turns
     #[test]
     fn tenants_alternate_however_long_their_queues_are() {
         let turns = Turns::new(1);
@@ -156,7 +155,6 @@ mod tests {
         assert!(turns.state().tenants.is_empty());
     }
 
-    // Promise: hub-limits/query-turns
     #[test]
     fn busy_tenants_leave_headroom() {
         let turns = Turns::with_headroom(8);

@@ -65,7 +65,6 @@ mod tests {
 
     use super::*;
 
-    // Promise: hub-limits/stalled-clients
     #[tokio::test(start_paused = true)]
     async fn a_response_holds_its_memory_until_it_is_read_or_stalls() {
         let budget = MemoryBudget::new(8 << 20);

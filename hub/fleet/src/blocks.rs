@@ -376,7 +376,6 @@ mod tests {
         assert!(matches!(verify(BlockHash::of(&large).as_bytes(), &large), Err(BlockError::TooLarge { .. })));
     }
 
-    // Promise: hubs/manifest-limit
     #[tokio::test]
     async fn a_namespace_at_its_limit_leaves_room_for_the_others() {
         let directory = tempfile::tempdir().unwrap();
@@ -388,7 +387,6 @@ mod tests {
         put(3, "b").await.unwrap();
     }
 
-    // Promise: hubs/manifest-limit
     #[tokio::test]
     async fn the_limit_of_a_namespace_is_half_of_the_disk() {
         const GIB: usize = 1 << 30;

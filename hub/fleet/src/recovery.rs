@@ -131,7 +131,6 @@ async fn reconcile_once(objects: &Objects, clock: &SharedClock) -> Result<bool, 
 mod tests {
     use super::*;
 
-    // Promise: hubs/grace-period
     #[test]
     fn recovery_starts_on_leadership_and_lasts_the_configured_time() {
         let at = |seconds: i64| Timestamp::from_second(1_800_000_000 + seconds).unwrap();

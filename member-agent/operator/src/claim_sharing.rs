@@ -149,7 +149,6 @@ mod tests {
 
     use super::*;
 
-    // Promise: kubernetes/exporter-gives-way
     #[test]
     fn an_exporter_follows_the_node_of_a_claims_user_or_gives_way() {
         let app = |node: Option<&str>| ClaimUser {

@@ -224,7 +224,7 @@ mod tests {
         let _: Deployment = serde_json::from_value(made).unwrap();
     }
 
-    // Promise: kubernetes/exporter-as-root
+    // Promise: kubernetes/pvc-sources
     #[test]
     fn an_exporter_of_root_may_read_all_files_but_change_none() {
         let mounts = vec![Mount { mount_point: "pvc://disk".to_owned(), ..Mount::default() }];

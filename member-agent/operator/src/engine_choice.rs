@@ -140,7 +140,6 @@ mod tests {
         }
     }
 
-    // Promise: datasets/filters-read-only
     #[test]
     fn native_cache_serves_a_dataset_with_patterns() {
         let enabled = EnabledEngines { names: ["alluxio".to_owned()].into(), ..EnabledEngines::default() };

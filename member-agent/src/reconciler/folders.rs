@@ -116,7 +116,6 @@ mod tests {
 
     use super::*;
 
-    // Promise: kubernetes/host-paths
     #[test]
     fn paths_outside_the_allowed_folder_are_rejected() {
         let bed = tempfile::tempdir().unwrap();
@@ -179,7 +178,7 @@ mod tests {
         assert_eq!(reason(&remove, true), None);
     }
 
-    // Promise: grants/left-out
+    // Promise: grants/closed
     #[test]
     fn users_cannot_mount_in_or_over_a_closed_path() {
         let bed = tempfile::tempdir().unwrap();

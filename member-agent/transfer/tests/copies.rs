@@ -113,7 +113,7 @@ async fn source_differing_from_its_manifest_is_rejected() {
     assert!(!bench.path("target").exists());
 }
 
-// Promise: datasets/directory-modes
+// A copy has the modes of the source's directories, including the top one.
 #[tokio::test(flavor = "multi_thread")]
 async fn directory_modes_survive_a_bucket_and_the_manifest_decides_for_a_home() {
     let minio = Minio::start();

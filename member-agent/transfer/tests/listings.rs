@@ -133,7 +133,6 @@ async fn rescan(bench: &Bench, source: &Location, changes: Option<(&Scan, &[&str
     fluvial_transfer::scan(&mounts, &bench.blocks(), history, CancellationToken::new()).await.unwrap()
 }
 
-// Promise: datasets/notified-keys
 #[tokio::test(flavor = "multi_thread")]
 async fn a_scan_of_the_changed_keys_finds_what_a_full_one_does() {
     let minio = Minio::start();

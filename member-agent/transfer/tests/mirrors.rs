@@ -157,7 +157,6 @@ async fn an_equal_object_of_another_tool_is_not_written_again() {
     assert!(!proxy.asked.lock().unwrap().contains(&"PUT /bucket/mirror/same".to_owned()));
 }
 
-// Promise: datasets/unchanged-files
 // Promise: sync/cost
 #[tokio::test(flavor = "multi_thread")]
 async fn one_change_among_thousands_costs_one_write_and_a_few_requests() {
@@ -197,7 +196,6 @@ async fn one_change_among_thousands_costs_one_write_and_a_few_requests() {
     assert_eq!(scan(minio.location("source"), Some(second.root)).await.root, second.root);
 }
 
-// Promise: datasets/unchanged-files
 // Promise: sync/cost
 #[tokio::test(flavor = "multi_thread")]
 async fn a_rewritten_object_is_found_by_its_etag_alone() {

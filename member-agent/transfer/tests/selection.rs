@@ -69,9 +69,9 @@ fn all(reason: FileReason, paths: &str) -> Vec<(String, FileReason)> {
     words(paths).into_iter().map(|path| (path, reason)).collect()
 }
 
+// The source at the dataset's root `/` may have other sources placed inside it. If it has files at the path of another
+// source, the scan fails until you exclude them.
 // Promise: datasets/filters
-// Promise: datasets/nested-sources
-// Promise: datasets/patterns
 #[tokio::test(flavor = "multi_thread")]
 async fn patterns_select_the_same_files_on_every_backend() {
     let bench = Bench::new();

@@ -211,6 +211,7 @@ mod tests {
         assert_eq!(owner(&reversed, &key, 0), owner(&nodes, &key, 0));
     }
 
+    // With `placement: Exclusive`, the workers keep no other dataset.
     // Promise: kubernetes/replicas
     #[test]
     fn workers_respect_node_constraints_and_exclusivity() {

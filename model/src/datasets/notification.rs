@@ -197,7 +197,6 @@ mod tests {
         }
     }
 
-    // Promise: datasets/hook-scope
     #[test]
     fn notifications_match_datasets_by_bucket_and_prefix() {
         let mount =

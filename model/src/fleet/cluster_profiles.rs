@@ -358,7 +358,6 @@ mod tests {
         assert_eq!(status_patch(&profile, &cluster, Timestamp::MAX), None);
     }
 
-    // Promise: kubernetes/imported-profiles
     #[test]
     fn a_lost_profile_deletes_only_an_untouched_cluster_of_a_watched_namespace() {
         let mut drained = imported("drained", "n", "");
@@ -379,7 +378,6 @@ mod tests {
         assert!(plan.writes.keys().eq(["a"]) && plan.problems.len() == 2, "{plan:?}");
     }
 
-    // Promise: kubernetes/published-profiles
     #[test]
     fn profiles_of_another_manager_are_neither_changed_nor_deleted() {
         let clusters = [Cluster::new("", "taken", ClusterSpec::default())];

@@ -223,7 +223,7 @@ mod tests {
         assert_eq!(ends["c"], (OperationPhase::Failed, Reason::PredecessorFailed));
     }
 
-    // Promise: scheduling/failed-dependency
+    // Promise: scheduling/run-after
     #[test]
     fn operations_in_or_behind_a_cycle_fail() {
         let ends = run(&[("a", Some("b")), ("b", Some("c")), ("c", Some("a")), ("d", Some("a"))], "");
@@ -231,7 +231,6 @@ mod tests {
         assert_eq!(ends["a"].1, "RunsAfterItself");
     }
 
-    // Promise: scheduling/failed-dependency
     // Promise: scheduling/run-after
     #[test]
     fn missing_predecessor_is_awaited_but_deleted_one_fails() {

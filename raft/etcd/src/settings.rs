@@ -166,7 +166,6 @@ mod tests {
         assert!(matches!(other.targets(), Err(SettingsError::Prefix { .. })));
     }
 
-    // Promise: hubs/etcd-password
     #[test]
     fn a_password_is_not_shown() {
         assert!(!format!("{:?}", settings(&["http://one:1"])).contains("very secret"));

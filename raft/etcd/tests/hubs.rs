@@ -58,7 +58,6 @@ async fn one_hub_leads_and_another_takes_over_when_it_stops() {
     two.shutdown().await;
 }
 
-// Promise: hubs/etcd-leader
 #[tokio::test]
 async fn a_hub_that_is_cut_off_stops_leading_before_another_leads() {
     let etcd = Etcd::start(1, false);
@@ -180,7 +179,7 @@ async fn as_old_member(etcd: &Etcd) -> (String, String) {
     shown
 }
 
-// Promise: hubs/etcd-version
+// etcd members older than 3.5.13 are refused, because they report the progress of watches wrongly.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_old_member_is_refused_by_name_and_a_newer_one_is_used() {
     let etcd = Etcd::start(1, false);
@@ -356,7 +355,6 @@ async fn a_rolled_back_etcd_is_not_followed() {
     store.shutdown().await;
 }
 
-// Promise: hubs/etcd-prefix
 #[tokio::test(flavor = "multi_thread")]
 async fn fleets_can_share_an_etcd_but_not_a_prefix() {
     let etcd = Etcd::start(1, false);

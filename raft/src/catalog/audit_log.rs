@@ -224,7 +224,6 @@ mod tests {
         }
     }
 
-    // Promise: security/retention
     #[test]
     fn pruning_on_request_keeps_the_chain_verifiable() {
         let db = catalog();
@@ -236,7 +235,7 @@ mod tests {
         assert_eq!(verify(&db, None), Ok(unpruned));
     }
 
-    // Promise: security/retention
+    // Pruning leaves a checkpoint, so the remaining records can still be verified.
     #[test]
     fn pruning_keeps_the_chain_verifiable() {
         let db = catalog();

@@ -52,7 +52,6 @@ def test_calls_go_on_to_the_next_hub(tmp_path, monkeypatch):
         assert [dataset.name for dataset in fluvial.Client(tmp_path / "listed").list_datasets()] == ["later"]
 
 
-# Promise: hubs/one-address
 def test_calls_pass_by_dead_hubs_behind_one_address(tmp_path, monkeypatch):
     kubeconfig = tmp_path / "kubeconfig"
     address = free_address()

@@ -3,6 +3,7 @@
 use fluvial_tests::federation::Federation;
 use serde_json::{Value, json};
 
+// `--folder CLUSTER:PATH` and `--storage NAME:PATH` each grant both parts.
 // Promise: grants/nested
 #[test]
 fn namespace_allow_only_adds_and_a_dry_run_deletes_nothing() {

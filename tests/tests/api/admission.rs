@@ -40,7 +40,8 @@ fn until_dataset_deleted(api: &Api, kind: &str, name: &str) -> Value {
     ended
 }
 
-// Promise: scheduling/dataset-deleted-step
+// A step of a running flow fails if its dataset was deleted. `fluvial flow retry` uses the datasets that exist at the
+// time of the retry.
 #[test]
 fn requests_runs_steps_and_parts_are_admitted_and_bound() {
     let up = with_storages();

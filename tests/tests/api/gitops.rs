@@ -79,7 +79,7 @@ fn helm_and_argo_cd_pass_what_is_ready_and_nothing_else() {
     assert_eq!((&again["status"]["state"], argo::health(&again).0.as_str()), (&json!("Pending"), "Progressing"));
 }
 
-// Promise: hubs/steps-are-not-pruned
+// The steps of a flow do not inherit the labels of deployment tools, so these tools do not prune them.
 #[test]
 fn kubectl_owns_and_prunes_as_on_kubernetes() {
     let up = start();

@@ -20,6 +20,9 @@ fn bearer(admin: &Api, token: &str) -> Api {
     Api { kubeconfig }
 }
 
+// An IdentityProvider's tokens must have the right signature, issuer, audience and time, with 30 s of skew. Known keys
+// keep working while the provider is down. Users and groups are named `PROVIDER:NAME` by default, and never begin with
+// `system:`.
 // Promise: security/oidc
 #[test]
 fn oidc_token_grants_its_users_roles() {

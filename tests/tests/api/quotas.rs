@@ -130,6 +130,8 @@ fn caches_stay_within_the_quota() {
     until(api, ("cachelocation", "e.a"), "cachedBytes", 6 * FILE);
 }
 
+// The `fluvial` command escapes control and bidirectional characters in tables and in job logs on a terminal. JSON and
+// YAML use their own escapes, and keep their values.
 // Promise: security/csv
 // Promise: security/terminals
 #[test]

@@ -25,9 +25,10 @@ fn has(folder: &Path, text: &str) -> bool {
     Command::new("grep").args(["-rqaF", "-e", text]).arg(folder).status().unwrap().success()
 }
 
+// The SQL table `outside_grants` lists the copies and snapshots that remain outside the granted places. Users can
+// remove such copies.
 // Promise: grants/choices
 // Promise: grants/narrowed
-// Promise: grants/removal
 #[test]
 fn data_keeps_to_its_region_and_waits_where_a_grant_is_narrowed() {
     const CACHES: &str = "select cluster || ' ' || phase from cache_locations order by 1";

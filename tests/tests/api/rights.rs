@@ -165,7 +165,7 @@ impl Drop for Watching {
     }
 }
 
-// Promise: security/deleted-users
+// Promise: security/permission-changes
 #[test]
 fn revocation_denies_new_requests_and_ends_open_watches() {
     let up = Up::start(1, &["a"]);

@@ -40,7 +40,6 @@ fn a_folder_is_listed_read_and_compared() {
     assert!(missing.contains("no such"), "{missing}");
 }
 
-// Promise: datasets/manifest-replication
 #[test]
 fn manifest_survives_loss_of_the_hub_it_was_pushed_to() {
     let mut federation = Federation::start(3, &["a"]);
@@ -186,8 +185,8 @@ fn placements_follow_names_labels_count_and_spread_and_caches_follow_placements(
     });
 }
 
+// Sources that are missing or empty at first are scanned again until their files have arrived.
 // Promise: datasets/failed-scan
-// Promise: datasets/scan-empty
 #[test]
 fn sources_that_begin_empty_or_missing_are_scanned_when_files_arrive() {
     let minio = Minio::start();

@@ -161,7 +161,6 @@ fn a_tag_scans_again_as_soon_as_the_source_is_back() {
     run(api, "dataset tag d back", 0, "kept in disk");
 }
 
-// Promise: grants/last-cache
 #[test]
 fn taking_a_cluster_from_a_namespace_needs_consent_if_its_cache_is_a_last_copy() {
     let (up, source) = fleet();

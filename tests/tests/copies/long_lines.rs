@@ -90,7 +90,8 @@ fn a_target_that_throttles_is_the_bottleneck_and_gets_every_file() {
     }
 }
 
-// Promise: datasets/first-scan
+// The first sync of a new bucket makes one request for each object, and the next scan makes none. With the source
+// option `metadata=listing`, no scan asks about single objects.
 #[test]
 fn a_sync_of_a_new_bucket_and_the_next_scan_ask_about_no_object() {
     const OBJECTS: usize = 50;

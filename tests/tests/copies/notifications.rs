@@ -50,8 +50,7 @@ fn bucket_notification_triggers_a_new_version() {
     assert!(!everything.contains(&text("token")), "the token was leaked");
 }
 
-// Promise: datasets/first-scan
-// Promise: datasets/notified-keys
+// After a notification, the scan lists only the keys that were named, or their prefixes if there are many.
 // Promise: datasets/scan-triggers
 #[test]
 fn a_notification_costs_its_keys_at_the_source_and_at_a_followed_mirror() {
@@ -104,8 +103,9 @@ fn until_mirrored(up: &Up, path: &str) {
     wait_for(DEADLINE, path, || up.folder().join("disk").join(path).metadata());
 }
 
+// The agent that scans a source reads its SQS queue, and the condition `QueueReadable` shows whether that works.
+// Datasets with the same agent and credentials can share a queue, and each gets every message.
 // Promise: datasets/notifications
-// Promise: datasets/queues
 #[test]
 fn two_datasets_share_a_queue_with_late_repeated_and_wrapped_events() {
     let moto = Moto::start();

@@ -66,7 +66,8 @@ fn editor(up: &Up) -> Api {
     user
 }
 
-// Promise: grants/open
+// While `open` exists, a user who names a place without another grant gets only a warning. A deleted `open` is not
+// created again.
 #[test]
 fn a_new_fleet_grants_nothing_and_its_administrator_needs_no_grant() {
     let (up, source) = with_dataset();
@@ -96,6 +97,8 @@ fn a_name_that_is_not_utf8_is_never_left_out_or_removed_in_silence() {
     run(api, "backup odd --repository vault --wait --allow-left-out", 0, "");
 }
 
+// Without a grant for a registered Storage, users can only sync, verify and cut over to the copies that their datasets
+// have in it.
 // Promise: grants/registered
 // Promise: locations/private-keys
 #[test]

@@ -26,7 +26,6 @@ fn run(api: &Api, code: i32, line: &str) -> String {
 
 // Promise: datasets/filters
 // Promise: datasets/follow-links
-// Promise: datasets/nested-sources
 #[test]
 fn a_filtered_snapshot_is_the_same_in_mounts_backups_and_relayed_copies() {
     let mut federation = Federation::start(1, &["b"]);
@@ -78,10 +77,13 @@ fn a_filtered_snapshot_is_the_same_in_mounts_backups_and_relayed_copies() {
     scan_fails("allowed host directory");
 }
 
-// Promise: datasets/diff
-// Promise: datasets/filters-read-only
-// Promise: datasets/folder-options
-// Promise: datasets/patterns
+// - `fluvial dataset diff` shows a renamed file as one change, unless you pass `--no-renames`. It says so if it could
+//   not compare contents for lack of digests. With `--exit-code`, it exits with 1 if there are differences, and with 2
+//   if it fails.
+// - A dataset with patterns can only be mounted read-only, and an external engine does not serve it.
+// - An option that has no effect on a folder causes a warning.
+// - The syntax is that of `.gitignore` (`name`, `/name`, `name/`, `**`, `!name`), with `{a,b}` for alternatives.
+//   Comments, empty patterns and malformed patterns are refused.
 #[test]
 fn mistakes_are_named_and_diff_says_what_it_compared() {
     let up = Up::start(1, &["a"]);

@@ -156,7 +156,6 @@ fn hub_reports_etcd_misconfiguration() {
     assert!(error.contains("--etcd-endpoints"), "{error}");
 }
 
-// Promise: hubs/etcd-password
 #[test]
 fn a_hub_neither_stores_nor_logs_the_etcd_password() {
     const PASSWORD: &str = "marker-of-the-etcd-password";

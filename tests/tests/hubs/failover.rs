@@ -14,9 +14,10 @@ fn hubs(api: &Api) -> Vec<Value> {
     serde_json::from_str(&api.fluvial(&["hub", "members", "-o", "json"]).unwrap()).unwrap()
 }
 
+// Without a majority, or with `--data-dir` for a stopped hub, a snapshot holds what one hub has applied. It may lack
+// the last writes, so it never overwrites a newer snapshot of the same fleet.
 // Promise: hubs/failover
 // Promise: hubs/keep
-// Promise: hubs/survivor
 #[test]
 fn commands_go_on_to_the_next_hub_and_the_last_one_saves_a_snapshot() {
     let mut fleet = Federation::start(3, &["a"]);
@@ -135,7 +136,7 @@ fn balancer(hub: String, dead: usize) -> String {
     url
 }
 
-// Promise: hubs/one-address
+// One address can stand for many hubs. If a connection gets no answer, commands and the Python SDK open another.
 #[test]
 fn a_command_passes_by_dead_hubs_behind_one_address() {
     let fleet = Federation::start(1, &[]);

@@ -98,7 +98,6 @@ fn partitioned_leader_serves_neither_writes_nor_reads() {
     });
 }
 
-// Promise: hubs/readiness
 #[test]
 fn hub_without_a_majority_is_not_ready_and_has_no_leader() {
     let mut federation = Federation::start_in_namespaces(3);

@@ -86,6 +86,8 @@ fn kept(federation: &Federation, hub: usize) -> usize {
     std::fs::read_dir(federation.hub_dir(hub).join("keys")).map(Iterator::count).unwrap_or_default()
 }
 
+// During a key rotation, no hub uses the new CA before all hubs have it, and Secrets stay readable. Afterwards, the
+// hubs delete the old key, and reject the old CA's certificates even on open connections.
 // Promise: security/online-rotation
 #[test]
 fn ca_rotation_under_load_drops_no_requests() {

@@ -56,7 +56,8 @@ impl Hub {
     }
 }
 
-// Promise: hub-limits/expansion
+// Input that expands beyond a limit is refused with the cause. That covers YAML aliases, a flow's parameters, JSON
+// patches, and SQL values and results.
 // Promise: hub-limits/memory-budget
 #[tokio::test(flavor = "multi_thread")]
 async fn input_that_expands_is_refused_with_its_cause() {
@@ -107,8 +108,8 @@ async fn input_that_expands_is_refused_with_its_cause() {
     assert_eq!(hub.ann.get("dataset", "merged").unwrap()["metadata"]["labels"], json!({ "a": "b", "c": "d" }));
 }
 
+// A refusal lists what its user holds. A user whose share is full can still delete objects.
 // Promise: hub-limits/memory-budget
-// Promise: hub-limits/stalled-clients
 #[tokio::test(flavor = "multi_thread")]
 async fn unread_responses_fill_only_their_users_share_and_are_given_up() {
     let hub = Hub::start();

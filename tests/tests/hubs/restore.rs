@@ -126,9 +126,10 @@ fn welcomed(federation: &Federation, member: &str, times: usize) {
     });
 }
 
+// After a restore, the sources are scanned again. For the time that `--settle` sets, agents keep all their caches and
+// mounts.
 // Promise: hubs/atomic-restore
 // Promise: hubs/fencing
-// Promise: hubs/grace-period
 #[test]
 fn agents_keep_their_data_across_a_hub_restore() {
     let minio = Minio::start();

@@ -32,7 +32,6 @@ async fn editor(federation: &Federation) -> Connection {
     Connection::open(address, &kubeconfig_tls(&ann.kubeconfig).unwrap(), Protocol::Http2).await.unwrap()
 }
 
-// Promise: hubs/bounded-files
 #[tokio::test(flavor = "multi_thread")]
 async fn edits_of_a_large_object_never_fill_the_disk() {
     let federation = Federation::start_on_disks(1);
@@ -46,7 +45,8 @@ async fn edits_of_a_large_object_never_fill_the_disk() {
     }
 }
 
-// Promise: hubs/deletion-frees
+// On a nearly full disk, you can still read, save a hub snapshot, cancel work, shrink objects and delete them. Writes
+// resume soon after a deletion.
 // Promise: hubs/low-space
 #[tokio::test(flavor = "multi_thread")]
 async fn a_nearly_full_disk_refuses_new_data_and_a_deletion_frees_it() {
@@ -92,7 +92,8 @@ async fn a_nearly_full_disk_refuses_new_data_and_a_deletion_frees_it() {
     wait_for(DEADLINE, "the warning to end", || if is_warned() { Err(federation.disks[0].use_of()) } else { Ok(()) });
 }
 
-// Promise: hubs/manifest-limit
+// A namespace at its limit leaves room for the others. A scan whose manifest does not fit waits, says so, and continues
+// when there is space. After an upgrade, a restore or a salvage, the hub counts each namespace's manifests again.
 #[test]
 fn a_new_manifest_waits_for_space_and_says_so() {
     let mut federation = Federation::start_on_disks(1);

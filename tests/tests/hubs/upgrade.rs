@@ -14,7 +14,6 @@ fn wait_for_writes(clients: &Clients, more: u64) {
     });
 }
 
-// Promise: hubs/graceful-shutdown
 #[test]
 fn rolling_restart_under_load_loses_nothing() {
     let mut federation = Federation::start(3, &[]);
@@ -99,7 +98,7 @@ fn a_peer_outage_is_logged_once_at_its_start_and_once_at_its_end() {
     assert!(log.lines().count() <= 8, "{log}");
 }
 
-// Promise: hubs/removal-deadline
+// Removing a hub needs a majority of the remaining voters. A removal that cannot begin within `--timeout` is cancelled.
 #[test]
 fn a_removal_that_would_leave_no_majority_is_cancelled_at_its_deadline() {
     let mut federation = Federation::start(3, &[]);

@@ -88,10 +88,12 @@ const UNUSED: [&str; 41] = [
     "patch vineyardruntimes.data.fluid.io/status",
 ];
 
+// - The agent cannot delete foreign CRDs.
+// - If a sidecar is killed, the pod's other containers can read again once they are restarted.
 // Promise: kubernetes/grants
 // Promise: kubernetes/sidecar
 // Promise: kubernetes/uninstall
-// Promise: scheduling/pause-process
+// Promise: scheduling/pause
 #[test]
 fn a_cluster_joins_by_one_command_and_leaves_no_trace() {
     let bed = Installation::prepare();

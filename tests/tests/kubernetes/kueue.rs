@@ -17,15 +17,20 @@ use fluvial_tests::servers::minio::Minio;
 
 use self::common::{Bed, apply_server_side, define, kubeconfig_of, multicluster, object, upload};
 
-// Promise: kubernetes/dispatcher-outage
-// Promise: kubernetes/imported-profiles
+// - An imported ClusterProfile sets the labels of its Cluster. Its loss never deletes a Cluster that an agent has
+//   joined.
+// - The dispatcher nominates the active worker cluster that ranks best for all of the Workload's datasets together. A
+//   cluster stays nominated as long as it fits, even if it becomes `Suspect`.
+// - With `--place`, the dispatcher places the datasets in the clusters that it nominates.
+// - Fluvial never changes another manager's ClusterProfile, even one with the name of its own cluster.
+// - A Workload's admission check becomes `Ready` once each of its datasets is fully cached or has been loaded. If it
+//   has several and one needed a load, all are then loaded once more together, in case one has evicted another.
+// - The check reports `Rejected` if a path does not exist even after a new scan, or if no retries are left. The Job
+//   gets an event with the cause. The paths of a dataset that is fully cached are not checked.
+// - Data is loaded only for Workloads that have quota. Workloads that need the same paths share one load.
 // Promise: kubernetes/nomination
-// Promise: kubernetes/placements
-// Promise: kubernetes/published-profiles
 // Promise: kubernetes/ready
 // Promise: kubernetes/rejected
-// Promise: kubernetes/retry
-// Promise: kubernetes/shared-loads
 #[test]
 fn jobs_follow_their_data_and_clusters_are_exchanged_as_profiles() {
     let cluster = Cluster::start();

@@ -176,7 +176,8 @@ fn pods_keep_reading_when_serving_processes_are_killed() {
     Federation::until_cache_is_empty(&member.federation.member_dir("k"));
 }
 
-// Promise: kubernetes/pinned-volume
+// The volume `NAMESPACE/NAME@REF` works only if a Placement or job has brought that version to the cluster. Running
+// pods keep the version when that Placement is deleted.
 // Promise: processes/one-version
 // Promise: processes/unpinned
 #[test]
@@ -322,7 +323,8 @@ fn datasets_are_served_again_after_the_api_server_was_killed() {
     is_served(&cluster, "second");
 }
 
-// Promise: kubernetes/adopt
+// An agent with `--adopt` registers Fluid's Datasets without changing them, and `cache_locations` shows what Fluid
+// reports. A load from the hub becomes a DataLoad that Fluid runs.
 #[test]
 fn fluid_datasets_are_adopted_and_loads_are_delegated() {
     let cluster = Cluster::start();
@@ -381,8 +383,8 @@ fn fluid_datasets_are_adopted_and_loads_are_delegated() {
     assert_eq!(all(), before);
 }
 
-// Promise: kubernetes/late-crds
-// Promise: kubernetes/ownership
+// - The agent reconciles the objects of a CRD that is installed while it runs.
+// - Deleting a Dataset deletes its runtime, which never passes to a later Dataset of the same name.
 #[test]
 fn datasets_bind_whatever_engine_their_options_were_written_for() {
     let cluster = Cluster::start();
@@ -526,6 +528,7 @@ fn claims_and_runtimes_recover(cluster: &Cluster, federation: &Federation) {
 
 const PODS: usize = 200;
 
+// If a pod requires a dataset that no node caches, its creator only gets a warning.
 // Promise: kubernetes/webhook
 #[test]
 fn new_pods_run_where_their_data_is() {

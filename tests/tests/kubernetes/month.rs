@@ -31,10 +31,11 @@ const PLATFORM: &str = "--namespace=platform";
 const OTHER_APPLICATION: [&str; 4] = ["pod/shop", "secret/shop", "persistentvolumeclaim/shop", "resourcequota/team"];
 const MIRROR_BYTES: usize = 24 << 20;
 
-// Promise: kubernetes/agent-replacement
-// Promise: kubernetes/agent-upgrade
+// - When the pod of the cluster's agent is replaced, its syncs do not copy their files again.
+// - A `subPath` that names a directory shows each new version, and works again after the mount process has been
+//   replaced.
+// Promise: kubernetes/volume-id
 // Promise: kubernetes/secrets
-// Promise: kubernetes/sub-path
 // Promise: kubernetes/uninstall
 // Promise: writable-mounts/agent-crash
 #[test]
@@ -260,10 +261,14 @@ fn until_bound(cluster: &Cluster, name: &str) {
     cluster.wait_long(LONG, "dataset", name, "/status/phase", |phase| phase == "Bound");
 }
 
-// Promise: kubernetes/causes
+// - If a pod that a Dataset or DataProcess needs is refused, cannot be scheduled or lacks its image, the object's
+//   status says so.
+// - A pod's download needs no privileges, and never succeeds with a file whose digest is wrong. If a new version
+//   explains the difference, it begins again, and leaves no file of the old one.
+// - If the agent runs in a pod, `local://` and `file://` sources must lie below the directory in `--local`. They are
+//   read on the nodes that the Dataset's `nodeAffinity` selects.
+// - In a read-only volume, the files belong to the Dataset's `owner`, and the pod's `fsGroup` may read them.
 // Promise: kubernetes/download
-// Promise: kubernetes/host-paths
-// Promise: kubernetes/owner
 #[test]
 fn volumes_honour_owners_and_statuses_name_causes() {
     let mut bed = Installation::prepare();

@@ -54,26 +54,49 @@ fn chosen_steps() -> Vec<Step> {
     names.split(',').map(find).collect()
 }
 
+// - Before Fluvial deletes a claim, its Dataset gets the event `ClaimDeleted`, which says why.
+// - A sync waits while a pod that has not ended uses the claim, and names that pod. It goes on by itself once the pod
+//   is gone. A pod that is created during a pass stops that pass within about five seconds. If the pass ends sooner,
+//   its result names the pod. A dry run does not wait.
+// - A DataMigrate that is created in a cluster waits for the annotations of consent, and a command fails without them.
+// - The hub remembers what each sync has written, so the next one removes what has left the source, also after the
+//   agent was replaced. If the agent restarts during a pass, and the claim then has files that the source lacks, the
+//   sync fails with `ForeignFiles`, because they may be its own. Decide with `--delete-foreign` or `--no-delete`. In
+//   mode `copy`, the result only says so.
+// - A sync continues after a restart of the hub or of either agent, and writes no finished file again.
+// - While no cluster registers a dataset, no agent opens a source that is a claim, needs a cluster's Secret, or has an
+//   address like `NAME.NAMESPACE.svc`. These names mean other data in another cluster.
+// - If the Dataset's `owner` has `uid: 0`, the exporter reads the files of all users, within the Pod Security level
+//   `baseline`. It mounts the claim read-only.
+// - An exporter stops when its claim is deleted, and while another pod wants its `ReadWriteOncePod` claim. For a
+//   `ReadWriteOnce` claim, it moves to the node of the pod that uses the claim. It gives way only while the cluster's
+//   agent runs.
+// - While a pod's read waits for its source, and for a minute after one has failed, the Dataset has the reason
+//   `ReadsFailing` with the cause, and gets an event. A wait shows after 5 s of errors, or after 20 s of silence.
+//   Writable volumes and sidecars only log their failures.
+// - The claim `NAME.TAG` is for the placed version that has the tag now, or else for the newest one that was placed by
+//   that tag. It switches only when no pod uses it, and has the reason `ClaimInUse` until then. New pods can use
+//   `NAME.NUMBER` at once. If it shows another version than the tag, the reason is `TagMoved`. A Placement whose
+//   version has lost the claim stalls with that reason.
+// - A migration that is created in a cluster stays `Pending` while its Storage or a grant is missing. It names the
+//   cause, and starts once that is gone.
+// - When a Placement is deleted, changed or expires, the claim, the version and the route to its files stay until no
+//   unfinished pod names the claim. The Dataset has the reason `NotPlaced` meanwhile. If the dataset is deleted or a
+//   grant ends, running pods keep their volume, but nothing is relayed to it any more.
+// - If the source is a claim too, the result names the pods that used it during the sync, or says that none did. So
+//   does a sync with `--keep-owners` from a claim to a Storage. Pods are looked up every three seconds.
 // Promise: clusters/last-cache
 // Promise: clusters/readable-caches
 // Promise: clusters/relays-only-read
 // Promise: kubernetes/changed-source
-// Promise: kubernetes/claim-events
 // Promise: kubernetes/claim-in-use
 // Promise: kubernetes/claim-consent
 // Promise: kubernetes/claim-memory
-// Promise: kubernetes/claim-restarts
 // Promise: kubernetes/claim-targets
-// Promise: kubernetes/detached-sources
-// Promise: kubernetes/exporter-as-root
-// Promise: kubernetes/exporter-gives-way
-// Promise: kubernetes/failing-reads
-// Promise: kubernetes/moved-tag
-// Promise: kubernetes/operations-wait
 // Promise: kubernetes/pvc-sources
+// Promise: kubernetes/moved-tag
 // Promise: kubernetes/readers-keep-data
 // Promise: kubernetes/secrets
-// Promise: kubernetes/source-in-use
 #[test]
 fn a_teams_datasets_in_one_cluster_are_usable_in_the_other() {
     let steps = chosen_steps();

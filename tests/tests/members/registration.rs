@@ -29,7 +29,8 @@ fn assert_refused(outcome: Result<String, String>, reason: &str) {
     assert!(error.contains(reason), "{error}");
 }
 
-// Promise: security/one-name
+// Each cluster is approved by hand or by the token's rule.
+// Promise: security/agent-isolation
 // Promise: security/reusable-token
 #[test]
 fn a_reusable_token_admits_clusters_within_its_limits() {
@@ -98,8 +99,11 @@ fn a_reusable_token_admits_clusters_within_its_limits() {
     assert_refused(api.fluvial(&["token", "create", "--reusable", "--names", "Edge_*"]), "policy.names");
 }
 
-// Promise: security/cluster-issuer
-// Promise: security/one-name
+// - A cluster can register with an unexpired token of the agent's Kubernetes service account. A ClusterIssuer must have
+//   signed it for the audience `fluvial-hub`.
+// - An agent cannot register under a cluster name that another agent holds or has requested, unless it has the same
+//   issuer.
+// Promise: security/agent-isolation
 #[test]
 fn a_service_account_token_proves_its_cluster() {
     let fleet = Federation::start(1, &[]);

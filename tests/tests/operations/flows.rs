@@ -31,8 +31,9 @@ fn load(name: &str, after: &str) -> Value {
     operation("DataLoad", name, after, json!({ "dataset": { "name": "tree", "namespace": "default" } }))
 }
 
+// The operation fails if its predecessor fails, is cancelled or is deleted before it completes, or if the dependencies
+// form a cycle. A predecessor's time to live does not hide its result.
 // Promise: scheduling/default-retention
-// Promise: scheduling/failed-dependency
 // Promise: scheduling/run-after
 #[test]
 fn chain_of_migrations_load_and_backup_runs_in_order() {
@@ -85,7 +86,7 @@ fn chain_of_migrations_load_and_backup_runs_in_order() {
     });
 }
 
-// Promise: scheduling/failed-dependency
+// Promise: scheduling/run-after
 #[test]
 fn dependent_of_an_unsuccessful_operation_reports_it_and_does_not_run() {
     let up = Up::start(1, &["onprem"]);
@@ -222,7 +223,6 @@ fn training_example_flow_runs_end_to_end() {
 
 // Promise: scheduling/exactly-once
 // Promise: scheduling/step-retries
-// Promise: scheduling/substitution
 #[test]
 fn flow_resumes_at_the_failed_step_across_leader_changes() {
     let mut federation = Federation::start(3, &["m"]);
@@ -287,7 +287,6 @@ fn flow_resumes_at_the_failed_step_across_leader_changes() {
 }
 
 // Promise: scheduling/pause
-// Promise: scheduling/runs
 #[test]
 fn operation_pauses_and_resumes_and_cluster_events_trigger_runs() {
     let minio = Minio::start();
@@ -343,7 +342,6 @@ fn operation_pauses_and_resumes_and_cluster_events_trigger_runs() {
 }
 
 // Promise: limits/windows
-// Promise: scheduling/concurrency-limits
 // Promise: scheduling/priority
 #[test]
 fn migrations_queue_for_link_slots_and_pause_outside_its_windows() {

@@ -102,7 +102,6 @@ fn lineage_server() -> (String, mpsc::Receiver<Value>) {
     (url, received)
 }
 
-// Promise: processes/host-volumes
 // Promise: processes/results
 #[test]
 fn results_are_readable_at_once_and_their_lineage_outlives_the_jobs() {

@@ -34,8 +34,9 @@ fn outcome(api: &Api, name: &str, sub_path: &str, limits: &Value, source: &str) 
     format!("{}: {}", status["phase"].as_str().unwrap(), status["message"].as_str().unwrap())
 }
 
+// A job's message tells you if a process was killed at the memory limit. It also warns about resources that a host
+// ignores, such as GPUs, and about symlinks that lead out of a `subPath`.
 // Promise: processes/isolation
-// Promise: processes/warnings
 #[test]
 fn a_job_is_told_of_its_memory_limit_ignored_resources_and_broken_links() {
     let federation = start();
@@ -70,7 +71,6 @@ fn a_job_runs_in_a_cgroup_that_has_its_cpu_limit() {
     assert_eq!(log.split_whitespace().next(), Some("50000"), "{log}");
 }
 
-// Promise: processes/needs-root
 #[test]
 fn a_job_fails_at_once_on_an_agent_that_cannot_mount() {
     let mut federation = start();

@@ -62,13 +62,13 @@ fn begin(api: &Api, name: &str, more: &[&str], script: &str) {
     log.wait().unwrap();
 }
 
+// - `fluvial op logs` shows the output of all attempts of a job on a host, also after the job has ended.
+// - A job that exceeds its `timeoutSeconds` is stopped, and fails as `DeadlineExceeded`.
+// - A paused job on a host is suspended. On Kubernetes its pods end, and new pods start when you resume it.
 // Promise: processes/isolation
 // Promise: processes/location
-// Promise: processes/logs
 // Promise: processes/retries
-// Promise: processes/timeout
-// Promise: scheduling/cancel
-// Promise: scheduling/pause-process
+// Promise: scheduling/pause
 #[test]
 fn a_script_runs_where_the_dataset_is_and_leaves_nothing_but_its_log() {
     let up = Up::start(1, &["far", "near"]);
@@ -165,11 +165,12 @@ fn process_writes_are_in_the_dataset_on_completion() {
     assert_eq!(mode & 0o777, 0o700, "other accounts must not reach the mounts of jobs");
 }
 
+// A running job does not keep you from unmounting a file system that it does not use. This needs shared mount
+// propagation, which is the default under systemd.
 // Promise: processes/host-user
 // Promise: processes/isolation
 // Promise: processes/restarts
 // Promise: processes/retries
-// Promise: processes/unused-disks
 #[test]
 fn a_process_outlives_its_agent_and_is_never_run_twice() {
     let mut federation = Federation::start(1, &["m"]);
@@ -230,6 +231,11 @@ fn a_process_with_retries_left_sees_its_dataset_after_a_restart() {
     wait_for_mount_processes_to_exit(up.folder());
 }
 
+// Without the right, a job or its flow is refused, with the same error whether or not the dataset exists. The hub
+// records the admitted datasets in the annotation `fluvial.io/shared-inputs`, which clients cannot set. A job fails
+// with `AccessDenied` if the dataset is deleted or created again, and with `NotGranted` if its namespace loses the
+// cluster. A schedule's right is checked for each run. In a flow, only the version may come from a step's result. The
+// job's mount is a DatasetMount in the dataset's namespace, and is removed when the job ends or is deleted.
 // Promise: processes/shared-inputs
 #[test]
 fn a_job_reads_a_dataset_of_another_namespace_only_while_it_is_shared() {

@@ -127,8 +127,7 @@ fn operation_ended_trigger_sees_a_run_that_is_not_the_newest() {
     api.wait_until("dataload", "listener", "/status/lastScheduleTime", Value::is_string);
 }
 
-// Promise: scheduling/cancel
-// Promise: scheduling/runs
+// Promise: scheduling/pause
 #[test]
 fn cancelling_stops_steps_and_runs_and_old_runs_are_deleted() {
     let up = Up::start(1, &["m"]);
@@ -203,7 +202,7 @@ fn operation_ended_trigger_runs_once_per_completion_until_stopped() {
     }
 }
 
-// Promise: scheduling/event-delivery
+// A recurring operation ignores what happened before its creation. A CloudEvent that is delivered twice causes one run.
 #[test]
 fn redelivered_cloud_event_triggers_one_run() {
     let up = Up::start(1, &["m"]);

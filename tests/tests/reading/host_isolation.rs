@@ -77,7 +77,6 @@ fn until_logged(api: &Api, name: &str, text: &str) {
 
 // Promise: grants/closed
 // Promise: grants/granted
-// Promise: grants/left-out
 #[test]
 fn users_keep_out_of_closed_paths_and_inside_granted_folders() {
     let mut fleet = Federation::start(1, &[]);
@@ -275,7 +274,7 @@ fn a_users_job_connects_outwards_but_not_to_local_services_or_the_engines_of_oth
     assert_eq!(job_output(user, "narrowed", &script), "other\n");
 }
 
-// Promise: processes/unconfined
+// A job that cannot be confined, as when its `mountPath` is in a closed path, fails with `NotStarted` and does not run.
 #[test]
 fn a_users_job_that_cannot_be_confined_does_not_run() {
     let mut fleet = Federation::start(1, &[]);

@@ -329,7 +329,6 @@ fn a_removed_cluster_serves_no_more_reads() {
     until_status(&s3, "d/file", 403);
 }
 
-// Promise: kubernetes/host-paths
 #[test]
 fn an_agent_scans_no_source_outside_its_local_directory() {
     let mut federation = Federation::start(1, &[]);

@@ -183,7 +183,7 @@ fn as_nobody(script: &str) -> String {
     text(&output.stdout)
 }
 
-// Promise: kubernetes/writable
+// In a writable volume, every user may write. A pod that mounts it read-only cannot.
 // Promise: writable-mounts/reopen
 // Promise: writable-mounts/source-update
 #[tokio::test(flavor = "multi_thread")]
@@ -259,7 +259,7 @@ async fn writable_volume_survives_source_changes_and_mount_process_restarts() {
     wait_for_mount_processes_to_exit(federation.folder());
 }
 
-// Promise: kubernetes/load-first
+// A Dataset with the label `fluvial.io/load-first` (`disk` or `page-cache`) is loaded before its pods start.
 #[tokio::test(flavor = "multi_thread")]
 async fn load_first_delays_the_volume_until_the_dataset_is_cached() {
     let (federation, socket) = start(b"x");

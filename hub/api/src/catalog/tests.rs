@@ -291,7 +291,7 @@ async fn the_schema_lists_every_table() {
     }
 }
 
-// Promise: hub-limits/query-turns
+// One user gets at most half of a hub's `--query-connections`, and two users leave one to the others.
 #[tokio::test]
 async fn two_users_with_many_slow_statements_leave_a_connection_to_others() {
     let dir = tempfile::tempdir().unwrap();

@@ -237,7 +237,6 @@ mod tests {
         }
     }
 
-    // Promise: hub-limits/expansion
     #[test]
     fn json_patch_result_is_limited_in_size_and_depth() {
         let doubling: Vec<Value> =

@@ -26,7 +26,6 @@ async fn grant(hub: &Hub, spec: Value) {
     hub.post(GRANTS, &json!({ "metadata": { "name": "team" }, "spec": spec })).await.ok(201);
 }
 
-// Promise: grants/open
 // Promise: grants/refusals
 #[tokio::test]
 async fn open_warns_only_users_and_stays_deleted() {
@@ -96,6 +95,9 @@ async fn errors_name_the_grants_and_no_storage_of_others() {
     }
 }
 
+// With the query parameter `visible=true`, a user who may list a namespace's datasets can read its clusters, Storages,
+// repositories and AccessGrants. The user sees no keys, and no names or snapshots of other teams. A list across all
+// namespaces returns the user's own objects.
 // Promise: grants/own-places
 #[tokio::test]
 async fn a_team_sees_only_its_own_places_and_only_their_listed_fields() {

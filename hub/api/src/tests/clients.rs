@@ -69,7 +69,6 @@ async fn apply_creates_only_with_the_permission_to_create() {
     }
 }
 
-// Promise: hubs/patches
 #[tokio::test]
 async fn scale_changes_only_the_replica_count() {
     let hub = Hub::start().await;

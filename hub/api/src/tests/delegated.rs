@@ -22,7 +22,9 @@ async fn allow(hub: &Hub, resource: &str) {
     hub.settled(|rights| rights.policy().rules(ann, "").any(|rule| rule.resources == [resource])).await;
 }
 
-// Promise: security/flow-rights
+// To create, edit or retry a flow, you need the right to create each of its steps. You can pause or cancel it without
+// that.
+// Promise: security/no-escalation
 #[tokio::test]
 async fn a_flow_is_started_only_with_the_rights_of_its_steps_and_stopped_without() {
     let hub = Hub::with_roles().await;
@@ -109,7 +111,6 @@ async fn the_fleets_keys_need_the_rights_to_both_storages_and_secrets() {
     hub.delete(&system).await.ok(403);
 }
 
-// Promise: hubs/unused-secrets
 #[tokio::test]
 async fn a_secret_that_an_assignment_names_is_not_unused() {
     let hub = Hub::start().await;
@@ -126,7 +127,8 @@ async fn a_secret_that_an_assignment_names_is_not_unused() {
     }
 }
 
-// Promise: hubs/unused-secrets
+// With `requireUnused=true`, the deletion of a Secret gets 422 while a spec names it, and 409 while an agent's work
+// uses it.
 #[tokio::test]
 async fn a_secret_that_a_spec_names_is_not_unused() {
     let hub = Hub::start().await;

@@ -159,7 +159,7 @@ async fn empty_namespace_is_deleted_immediately_and_default_is_protected() {
     assert_eq!((missing.code, missing.message()), (404, "namespaces \"team\" not found"));
 }
 
-// Promise: security/deleted-users
+// Promise: security/permission-changes
 #[tokio::test]
 async fn deleting_a_user_revokes_the_certificates_even_if_dependents_are_orphaned() {
     let hub = Hub::start().await;
@@ -245,7 +245,7 @@ async fn terminating_namespace_keeps_its_secrets_until_migrations_have_cleaned_u
     assert_eq!(collect_garbage(&hub.state.objects, &SystemClock).await.unwrap().namespaces, 1);
 }
 
-// Promise: hubs/runtimes-go-with-datasets
+// Deleting a Dataset deletes its runtimes, unless they have an owner or a finalizer, or you pass `--cascade=orphan`.
 #[tokio::test]
 async fn a_runtime_goes_with_its_dataset_unless_something_else_holds_it() {
     let hub = Hub::start().await;

@@ -119,7 +119,8 @@ async fn status_is_written_only_through_its_subresource() {
     assert_eq!(hub.get(&format!("{path}/status")).await.ok(200)["status"]["files"], 4);
 }
 
-// Promise: hubs/patches
+// The hub accepts merge patches and JSON patches, and strategic merge patches for core kinds. Runtimes with replicas
+// have `/scale`.
 #[tokio::test]
 async fn patches_of_each_kind_apply() {
     let hub = Hub::start().await;
@@ -173,7 +174,7 @@ async fn yaml_is_read_like_json() {
     }
 }
 
-// Promise: hubs/unknown-fields
+// `fieldValidation` defaults to `Strict`, whereas Kubernetes defaults to `Warn`.
 #[tokio::test]
 async fn unknown_fields_are_refused_warned_of_or_dropped() {
     let hub = Hub::start().await;

@@ -48,7 +48,7 @@ fn calls(info: &KindInfo) -> Vec<(&'static str, &'static str, String)> {
     calls
 }
 
-// Promise: security/rbac
+// Promise: security/default-deny
 #[tokio::test]
 async fn a_user_without_a_role_is_refused_every_verb_of_every_kind_and_changes_nothing() {
     let hub = Hub::start().await;
@@ -84,6 +84,7 @@ async fn forbidden_message_matches_kubernetes() {
     assert_eq!((reply.code, reply.message()), (403, r#"forbidden: User "ann" cannot get path "/nowhere""#));
 }
 
+// A user without a role gets discovery and checks of their own permissions.
 // Promise: security/default-deny
 #[tokio::test]
 async fn user_without_a_role_gets_discovery_but_no_rows() {

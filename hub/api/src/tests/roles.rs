@@ -59,7 +59,7 @@ async fn permission_changes_take_effect_before_the_response() {
 }
 
 // Promise: security/permission-changes
-// Promise: security/rbac
+// Promise: security/default-deny
 #[tokio::test]
 async fn binding_grants_access_to_its_namespace_until_deleted() {
     let hub = Hub::with_roles().await;
@@ -286,7 +286,7 @@ async fn new_user_is_limited_to_groups_the_creator_may_impersonate() {
         .ok(200);
 }
 
-// Promise: security/rbac
+// Promise: security/default-deny
 #[tokio::test]
 async fn a_stored_default_role_gets_its_rules_back_unless_autoupdate_is_off() {
     let hub = Hub::with_roles().await;

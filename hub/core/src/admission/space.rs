@@ -66,7 +66,6 @@ mod tests {
     use super::super::common::References;
     use super::*;
 
-    // Promise: hubs/deletion-frees
     // Promise: hubs/low-space
     #[test]
     fn without_room_work_can_be_stopped_but_not_started() {

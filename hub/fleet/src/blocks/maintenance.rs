@@ -290,7 +290,8 @@ mod tests {
         }
     }
 
-    // Promise: datasets/manifest-replication
+    // The manifest of each version is replicated to all hubs. It is deleted some time after the version has left the
+    // history.
     #[tokio::test(start_paused = true)]
     async fn the_periodic_sweep_deletes_a_version_that_has_left_its_dataset() {
         let directory = tempfile::tempdir().unwrap();
@@ -320,7 +321,6 @@ mod tests {
         assert_eq!([old, new].map(|block| blocks.local.get(&block).unwrap().is_some()), [false, true]);
     }
 
-    // Promise: hubs/manifest-limit
     #[tokio::test]
     async fn restored_blocks_count_for_the_namespace_whose_dataset_has_them() {
         let directory = tempfile::tempdir().unwrap();

@@ -198,7 +198,6 @@ mod tests {
         hub.assert_has_exactly(&[stored, asked_for]);
     }
 
-    // Promise: datasets/manifest-replication
     #[test]
     fn a_source_that_keeps_changing_takes_only_the_room_of_its_history() {
         let hub = Hub::new();

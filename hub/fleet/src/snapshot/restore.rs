@@ -318,7 +318,6 @@ fn sync_all(directory: &Path) -> io::Result<()> {
 mod tests {
     use super::*;
 
-    // Promise: hubs/revision-jump
     #[test]
     fn counters_exceed_all_earlier_values_even_when_restored_twice() {
         let at = |seconds: i64| Timestamp::from_second(1_800_000_000 + seconds).unwrap();

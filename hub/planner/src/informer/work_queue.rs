@@ -277,7 +277,6 @@ mod tests {
         assert!(turns.take(3).is_empty());
     }
 
-    // Promise: hub-limits/scan-turns
     #[test]
     fn a_namespace_with_many_events_does_not_delay_another() {
         let mut work_queue = WorkQueue::default();

@@ -42,7 +42,7 @@ impl Handler for DataProbe {
     }
 }
 
-// Promise: scheduling/concurrency-limits
+// Promise: scheduling/priority
 // Promise: scheduling/pause
 #[tokio::test]
 async fn a_new_kind_of_operation_is_one_handler_and_one_registration() {
@@ -106,7 +106,7 @@ async fn a_free_slot_goes_to_the_oldest_operation_among_equals() {
     assert_eq!(["a", "b", "c"].map(|name| informer.work_of(name).count()), [0, 1, 0]);
 }
 
-// Promise: scheduling/no-preemption
+// Promise: scheduling/priority
 #[tokio::test]
 async fn neither_a_lower_limit_nor_a_higher_priority_stops_a_running_operation() {
     let directory = tempfile::tempdir().unwrap();

@@ -49,7 +49,8 @@ async fn join(hub: &TestHub, token: &str) -> Result<v1::JoinResponse, tonic::Sta
     JoinServiceClient::new(hub.channel(None)).join(request).await.map(tonic::Response::into_inner)
 }
 
-// Promise: security/denials
+// Denied requests, failed changes and reads of Secrets are recorded, and a flood of them is merged into few records.
+// Promise: security/atomic-record
 // Promise: security/fields
 #[tokio::test(flavor = "multi_thread")]
 async fn writes_denials_and_secret_reads_are_audited_without_values() {
@@ -139,7 +140,7 @@ async fn tokens_and_certificates_are_audited_without_secrets() {
     hub.hub.shutdown().await;
 }
 
-// Promise: security/denials
+// Promise: security/atomic-record
 #[tokio::test(flavor = "multi_thread")]
 async fn flood_of_denials_is_coalesced() {
     const CALLS: usize = 2000;

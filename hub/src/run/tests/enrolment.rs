@@ -203,7 +203,7 @@ async fn a_certificate_is_renewed_for_the_same_cluster_until_it_is_removed() {
     hub.hub.shutdown().await;
 }
 
-// Promise: security/hashed-tokens
+// Promise: security/join-token
 #[tokio::test(flavor = "multi_thread")]
 async fn the_store_holds_the_secret_of_no_token() {
     let hub = TestHub::start().await;

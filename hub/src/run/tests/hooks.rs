@@ -49,7 +49,8 @@ async fn changes(hub: &TestHub, name: &str) -> u64 {
     found.unwrap().object.status.unwrap().scan.source_changes
 }
 
-// Promise: datasets/hook-scope
+// A SourceHook accepts notifications only with its token, and refuses a token that is too short. A notification applies
+// to each source with a matching bucket and prefix.
 // Promise: datasets/notifications
 #[tokio::test(flavor = "multi_thread")]
 async fn notification_is_counted_for_affected_datasets() {
@@ -87,7 +88,6 @@ async fn many_notifications_at_once_are_all_answered() {
     hub.hub.shutdown().await;
 }
 
-// Promise: datasets/hook-scope
 #[tokio::test(flavor = "multi_thread")]
 async fn caller_without_the_token_is_rejected_and_learns_nothing() {
     let hub = hub_with_hook(TOKEN).await;

@@ -70,6 +70,7 @@ async fn a_dataset_has_the_versions_of_its_own_caches_and_snapshots() {
     hub.hub.shutdown().await;
 }
 
+// A join token for a hub needs a separate right, because hubs hold the fleet's keys.
 // Promise: security/no-escalation
 #[tokio::test(flavor = "multi_thread")]
 async fn a_fleet_administrator_creates_tokens_for_clusters_but_not_for_hubs() {

@@ -277,7 +277,6 @@ async fn reports_are_stored_and_acknowledged_and_never_outlive_their_assignment(
     hub.hub.shutdown().await;
 }
 
-// Promise: security/single-agent
 #[tokio::test(flavor = "multi_thread")]
 async fn only_one_agent_instance_per_cluster_is_accepted() {
     let hub = TestHub::start().await;

@@ -102,11 +102,11 @@ fn number(value: &Value) -> u64 {
     value.as_str().unwrap().parse().unwrap()
 }
 
+// Restored objects get revisions above all earlier ones, so watchers get the status 410 and list again. This needs a
+// correct clock.
 // Promise: hubs/atomic-restore
 // Promise: hubs/contents
 // Promise: hubs/fencing
-// Promise: hubs/grace-period
-// Promise: hubs/revision-jump
 #[tokio::test(flavor = "multi_thread")]
 async fn restored_hub_has_all_data_at_higher_revisions_with_new_ids() {
     let hub = TestHub::start().await;

@@ -7,7 +7,6 @@ use zeroize::Zeroizing;
 use super::fixture::{TestHub, user};
 use crate::vault::Vault;
 
-// Promise: hubs/data-key
 #[tokio::test(flavor = "multi_thread")]
 async fn an_unreadable_secret_is_listed_and_can_be_replaced_or_deleted() {
     const SECRETS: &str = "/api/v1/namespaces/default/secrets";

@@ -99,7 +99,6 @@ async fn a_migration_that_fails_keeps_the_old_number_and_continues_at_the_next_s
     hub.hub.shutdown().await;
 }
 
-// Promise: datasets/manifest-replication
 /// The first sweep is due only after ten minutes. But the task that sweeps begins by finishing an interrupted repair,
 /// which shows that the hub has started it.
 #[tokio::test(flavor = "multi_thread")]

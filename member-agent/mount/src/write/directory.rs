@@ -485,6 +485,9 @@ impl OpenFile for Open {
 mod tests {
     use super::*;
 
+    // No `file://` location can read or change the protected paths, even through a link. A directory that contains
+    // them, such as `$HOME`, can still be read, written and synced to, but not moved, mounted over, given to an engine
+    // or removed as a whole copy.
     // Promise: security/identity-files
     #[test]
     fn protected_paths_are_listed_but_neither_read_nor_changed_nor_moved_away() {

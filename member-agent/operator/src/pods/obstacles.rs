@@ -85,7 +85,6 @@ mod tests {
 
     use super::*;
 
-    // Promise: kubernetes/causes
     #[test]
     fn a_pods_status_names_what_keeps_it_from_running() {
         let waiting = |reason: &str| {

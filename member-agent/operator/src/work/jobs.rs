@@ -226,7 +226,6 @@ mod tests {
     }
 
     // Promise: processes/job
-    // Promise: processes/timeout
     #[test]
     fn the_pods_of_a_job_see_the_dataset_in_every_container() {
         let container = |name: &str| json!({ "name": name, "image": "i" });

@@ -274,7 +274,6 @@ mod tests {
         assert_eq!((job.command, job.working_directory), (vec!["ls".into(), "-l".into()], Some("/data".into())));
     }
 
-    // Promise: processes/host-volumes
     #[test]
     fn pod_only_features_are_rejected_naming_the_field() {
         let job = |pod: Value| json!({ "job": { "podSpec": pod } });

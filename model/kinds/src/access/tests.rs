@@ -114,7 +114,7 @@ fn replacing_a_binding_revokes_its_old_grants() {
     assert!(policy.decide(ANN, action("list datasets a")).is_err());
 }
 
-// Promise: security/rbac
+// Promise: security/default-deny
 #[test]
 fn masters_group_bypasses_roles_but_same_user_name_does_not() {
     let groups = texts(&[MASTERS]);

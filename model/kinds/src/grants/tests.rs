@@ -22,7 +22,6 @@ fn fleet(spec: &Value) -> Grants {
     grants
 }
 
-// Promise: grants/open
 #[test]
 fn everything_is_allowed_before_the_seed_and_with_open() {
     let need = Need::Folder { cluster: None, path: "../x".into() };

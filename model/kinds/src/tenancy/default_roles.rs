@@ -282,7 +282,7 @@ mod tests {
         }
     }
 
-    // Promise: security/rbac
+    // Promise: security/default-deny
     #[test]
     fn autoupdate_restores_missing_rules_and_keeps_extra_ones() {
         let wanted = roles().into_iter().find(|role| role.metadata.name == "view").unwrap();

@@ -100,7 +100,6 @@ mod tests {
         assert!(prefixes(&status, 0, 2).is_empty());
     }
 
-    // Promise: datasets/notified-keys
     #[test]
     fn a_burst_is_covered_by_few_prefixes_and_a_lone_key_stays_exact() {
         let mut status = DatasetStatus::default();

@@ -278,7 +278,6 @@ fn list_again(world: &mut World, root: &str) -> Plan {
     scan_finds(world, root, 9)
 }
 
-// Promise: datasets/scan-empty
 #[test]
 fn empty_sources_are_polled_with_back_off_until_two_scans_find_the_same_files() {
     let mut world = World::new("file:///data", &["a"]);
@@ -652,6 +651,7 @@ fn location_is_not_ready_with_the_previous_version() {
     assert_eq!([phase("previous"), phase("r")], ["Filling", "Ready"]);
 }
 
+// `fluvial dataset rescan` accepts an empty folder, but the scan before a tag does not.
 // Promise: datasets/unmounted-source
 #[test]
 fn directory_that_became_empty_keeps_its_version_until_a_scan_is_requested() {

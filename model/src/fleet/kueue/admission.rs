@@ -223,7 +223,9 @@ mod tests {
         Finding::of_load("l", &OperationStatus { phase, reason: reason.into(), ..OperationStatus::default() })
     }
 
-    // Promise: kubernetes/fit-together
+    // A Workload is rejected before any load if its whole datasets exceed the cache of a node that they share. The size
+    // of a `subPath` is not known beforehand.
+    // Promise: kubernetes/rejected
     #[test]
     fn datasets_must_fit_together_on_each_node_that_they_share() {
         let demand = |root: &str, node: &str| Demand {
@@ -239,7 +241,6 @@ mod tests {
 
     // Promise: kubernetes/ready
     // Promise: kubernetes/rejected
-    // Promise: kubernetes/retry
     #[test]
     fn the_worst_dataset_decides() {
         use OperationPhase::{Cancelled, Complete, Executing, Failed, Paused};

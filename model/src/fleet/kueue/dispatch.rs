@@ -298,7 +298,6 @@ mod tests {
     }
 
     // Promise: kubernetes/nomination
-    // Promise: kubernetes/placements
     #[test]
     fn workers_are_ranked_for_all_datasets_together() {
         let expected =

@@ -149,7 +149,6 @@ mod tests {
         assert_eq!(workload.checks[0].retries, 2);
     }
 
-    // Promise: kubernetes/shared-loads
     #[test]
     fn only_a_workload_with_quota_and_a_pending_check_waits() {
         for (pointer, value) in [

@@ -66,8 +66,6 @@ fn done() -> Value {
     json!({ "phase": "Complete", "message": "loaded", "progress": { "bytesDone": 5 } })
 }
 
-// Promise: scheduling/flow-steps
-// Promise: scheduling/substitution
 #[test]
 fn step_waits_for_all_dependencies_and_uses_their_outputs() {
     use StepPhase::{Complete, Pending, Running};
@@ -126,7 +124,7 @@ fn failed_step_is_retried_then_failure_handlers_run() {
     assert_eq!(played.names(), ["flow-a", "flow-a-2", "flow-mend", "flow-tell", "flow-a-3", "flow-b", "flow-tell-2"]);
 }
 
-// Promise: scheduling/cancel
+// Promise: scheduling/pause
 // Promise: scheduling/skipped-steps
 // Promise: scheduling/step-retries
 #[test]

@@ -373,7 +373,6 @@ fn a_copy_of_a_home_with_another_root_is_removed_and_the_operation_fails() {
     assert_eq!((end.status.operation.phase, end.status.operation.reason.as_str()), (OperationPhase::Failed, "Corrupt"));
 }
 
-// Promise: scheduling/cancel
 #[test]
 fn cancelled_migration_ends_only_after_cleanup() {
     let mut world = world();

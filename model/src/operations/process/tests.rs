@@ -198,7 +198,7 @@ fn kubernetes_cluster_is_assigned_only_if_it_caches_the_dataset() {
     assert_eq!(reported.map(&mut has_started_after), [false, true, true, true]);
 }
 
-// Promise: scheduling/cancel
+// Promise: scheduling/pause
 #[test]
 fn cancellation_waits_for_the_agents_report() {
     let mut played = Fixture::new(json!({}));
@@ -265,8 +265,10 @@ fn a_new_version_fails_only_a_process_whose_agent_cannot_pin() {
     }
 }
 
+// A writable dataset shows its live sources. A job on a host that only reads it fails if a scan finds a new version
+// while the job runs, and gets a warning if the change is found afterwards. In a pod or through an engine, every
+// writable dataset that has changed counts as an output.
 // Promise: processes/results
-// Promise: processes/writable-inputs
 #[test]
 fn a_new_version_is_an_output_only_if_the_process_has_written() {
     use OperationPhase::{Complete, Failed};
@@ -337,6 +339,7 @@ fn a_users_job_waits_for_a_grant_and_does_not_start_if_lending_begins_first() {
     assert_eq!((played.step().1.as_str(), played.assigned), ("IdentityNotLent", None));
 }
 
+// If a job's results cannot be scanned, it fails with `ResultsNotListed`.
 // Promise: processes/results
 #[test]
 fn a_job_fails_if_its_results_cannot_be_listed() {

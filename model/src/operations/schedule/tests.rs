@@ -88,7 +88,6 @@ impl TestRng {
 
 // Promise: scheduling/cron-syntax
 // Promise: scheduling/exactly-once
-// Promise: scheduling/runs
 #[test]
 fn no_run_is_missed_or_duplicated_in_a_year_of_leader_changes() {
     let mut dice = TestRng(17);
@@ -183,7 +182,6 @@ fn missed_runs_are_caught_up_at_most_once() {
 }
 
 // Promise: scheduling/concurrency-policy
-// Promise: scheduling/event-delivery
 #[test]
 fn each_change_triggers_one_run_and_initial_state_none() {
     let rule = crate::kinds::EventRule::default();
@@ -218,8 +216,9 @@ fn threshold_event_fires_again_only_after_recovery() {
     assert_eq!(current.map(&mut runs), [false, true, false, false, false, true, false]);
 }
 
-// Promise: scheduling/cancel
-// Promise: scheduling/runs
+// Each run is a separate operation with the label `fluvial.io/run-of`. The last ten runs are kept, or as many as
+// `historyLimit` says. The recurring operation shows its latest run, `lastScheduleTime` and `lastSuccessfulTime`.
+// Promise: scheduling/pause
 #[test]
 fn status_mirrors_the_latest_run_and_cancel_stops_scheduling() {
     let mut played = Fixture::new("Cron", "* * * * *", &Trigger::default());
@@ -285,7 +284,6 @@ fn a_failed_run_is_a_problem_until_one_completes() {
 }
 
 // Promise: scheduling/pause
-// Promise: scheduling/runs
 #[test]
 fn a_paused_schedule_starts_no_run_and_only_the_latest_runs_are_kept() {
     let minute = |number: i64| at(1_000_000_000 + number * 60);

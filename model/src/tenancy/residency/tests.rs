@@ -181,6 +181,8 @@ fn a_store_is_looked_after_from_the_clusters_of_its_namespaces() {
     assert_eq!(of("unused").len(), 4);
 }
 
+// An administrator's path in a granted folder must stay in one after links are resolved, because users can put links
+// there.
 // Promise: grants/any-place
 #[test]
 fn an_administrators_source_is_confined_where_users_can_put_links() {

@@ -31,9 +31,10 @@ fn fleet() -> (TempDir, Up) {
     (home, up)
 }
 
+// Writes without a mount are recorded as changes of `datasets/source`.
 // Promise: grants/closed
 // Promise: security/identity-files
-// Promise: security/source-writes
+// Promise: security/atomic-record
 // Promise: writable-mounts/agent-rights
 // Promise: writable-mounts/write-right
 #[test]

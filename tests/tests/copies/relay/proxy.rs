@@ -68,7 +68,7 @@ impl Company {
     }
 }
 
-// Promise: kubernetes/proxy
+// Connections to hubs and to other clusters go through the proxy in `HTTPS_PROXY`, and resume after it restarts.
 #[test]
 fn a_cluster_joins_renews_syncs_and_reads_through_a_proxy_that_restarts() {
     let company = Company(Federation::start_in_namespaces_with(1, INSIDE, &["--certificate-lifetime", "30s"]));

@@ -80,6 +80,10 @@ fn no_verdict_hides_an_entry_that_only_one_end_has() {
     run(api, "cutover odd --undo", 0, "that no version holds were not counted (");
 }
 
+// `fluvial verify LOCATION` compares copies with what was recorded when they were written: all copies if the location
+// is a source, or the copy that lies there, which may be one file. It does not notice later changes of the source, and
+// repeats what the last pass left out. For a location that is both, the latest sync decides, and a warning says so if
+// the location itself is not checked.
 // Promise: inspections/one-location
 #[test]
 fn a_verdict_and_a_repair_concern_only_the_named_copy() {
@@ -194,7 +198,9 @@ fn a_pass_that_saw_its_source_change_says_so_until_the_next_one() {
     run(api, "status", 0, "up to date");
 }
 
-// Promise: inspections/compared-attributes
+// Of the files with equal contents, a comparison counts and names those that have another mode or, between buckets,
+// other content headers, user metadata or tags. As in a sync, they are no failure.
+// Promise: inspections/comparison
 #[test]
 fn a_comparison_counts_the_files_that_lack_their_mode_or_attributes() {
     let up = Up::start(1, &["a"]);

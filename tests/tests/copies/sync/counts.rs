@@ -128,7 +128,10 @@ fn a_repeat_fails_at_its_first_attempt_if_the_server_refuses_or_is_down() {
     fails_with("Unreachable");
 }
 
-// Promise: datasets/first-listing
+// While only a sync to one target waits for a new dataset's folders or buckets, the scan stops after a thousand files.
+// The sync's listing makes the first version, and until then the dataset's size is that of those files. If the sync
+// fails, or a mount, a Placement or a migration needs a version meanwhile, the scan goes on. Other operations wait for
+// the sync.
 #[test]
 fn the_first_byte_waits_for_one_page_however_many_follow() {
     for files in [2500, 5000] {

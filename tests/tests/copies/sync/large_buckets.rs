@@ -168,7 +168,6 @@ fn a_cutover_does_not_switch_under_a_writer_behind_its_listing() {
     assert!(written.iter().all(|key| new.get_object("new", key).is_some()));
 }
 
-// Promise: datasets/first-listing
 #[test]
 fn a_first_sync_to_two_targets_gets_a_whole_scan() {
     let up = Up::start(1, &["a"]);

@@ -31,7 +31,6 @@ fn a_tag_is_kept_once_a_copy_has_its_version_and_is_named_if_none_can() {
     });
 }
 
-// Promise: datasets/diff
 #[test]
 fn a_diff_shows_a_renamed_file_as_one_change_unless_it_is_told_not_to() {
     let up = Up::start(1, &["a"]);

@@ -5,7 +5,8 @@ use std::fs;
 use fluvial_tests::faults::follows;
 use fluvial_tests::federation::Federation;
 
-// Promise: hubs/data-key
+// A hub whose `data.key` is not the fleet's exits. A Secret that no key decrypts is still listed, and can be replaced
+// or deleted. Such a Secret has the label `fluvial.io/unreadable`.
 #[test]
 fn a_hub_with_another_key_stops_until_it_gets_the_fleets() {
     let mut federation = Federation::start(3, &[]);

@@ -74,10 +74,12 @@ fn mounted_by(cluster: &Cluster, job: &str) -> String {
     field("pv", &format!("default-{claim}"), ".spec.csi.volumeHandle").unwrap()
 }
 
+// - A Placement is `Ready` only while the claim of each dataset is bound. Otherwise it names the cause, and recovers
+//   when that is gone.
+// - In a job that is created on the hub, a volume with the name of a hub's dataset mounts that dataset, whatever the
+//   cluster calls it. The job fails if another Dataset has taken the name.
 // Promise: kubernetes/from-hub
-// Promise: kubernetes/placement-ready
 // Promise: processes/job
-// Promise: processes/named-dataset
 #[test]
 fn jobs_and_placements_get_the_dataset_that_they_name_or_say_why_not() {
     let cluster = Cluster::start();
@@ -146,6 +148,10 @@ fn remove(federation: &mut Federation) -> String {
     String::from_utf8(removed.stderr).unwrap()
 }
 
+// - A registered dataset has the label `fluvial.io/cluster`.
+// - A dataset that the hub has kept returns to its Dataset when that is applied again, or when its cluster joins again.
+//   It does not pass to another cluster, even one with the old name, or to other mount points if it has copies. To hand
+//   it over, set its annotation `fluvial.io/origin` to `CLUSTER/NAME` before you apply the Dataset there.
 // Promise: kubernetes/registration
 // Promise: kubernetes/same-dataset
 // Promise: kubernetes/source-of-truth
@@ -193,6 +199,7 @@ fn dataset_returns_only_to_the_same_dataset_of_the_same_cluster() {
     assert_eq!(uids(&federation.api, None), before);
 }
 
+// If the cluster's agent is replaced while the hubs are unreachable, placed versions stay `Bound`.
 // Promise: kubernetes/offline-start
 #[test]
 fn placed_version_stays_bound_without_a_hub_and_a_silent_cluster_is_named() {

@@ -29,7 +29,6 @@ fn create(api: &Api, object: &Value) {
     api.create(&object.to_string()).unwrap();
 }
 
-// Promise: hub-limits/isolated-failures
 #[test]
 fn plan_that_is_too_large_does_not_stop_the_planner() {
     let (federation, uri) = start();
@@ -81,7 +80,8 @@ fn plan_that_is_too_large_does_not_stop_the_planner() {
     });
 }
 
-// Promise: hub-limits/isolated-failures
+// An object that is too large for the hub to act on does not hold up other objects. An operation fails as `TooLarge`,
+// and a dataset gets a `ReconcileFailed` Event.
 #[test]
 fn assignment_or_report_that_is_too_large_does_not_end_the_session() {
     let (mut federation, uri) = start();

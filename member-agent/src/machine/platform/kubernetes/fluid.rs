@@ -128,7 +128,6 @@ mod tests {
         }
     }
 
-    // Promise: kubernetes/adopt
     #[test]
     fn dataload_uses_local_dataset_name_and_defaults_to_root() {
         let kind = fluvial_operator::resource(&DataLoad::INFO);

@@ -12,7 +12,6 @@ use super::gate::Gate;
 use super::installation::AUDIENCE;
 use super::{HubLink, Ledger, Refusal, blocks, refusal};
 
-// Promise: kubernetes/operations-wait
 #[test]
 fn a_missing_storage_or_grant_is_no_final_refusal_and_keeps_its_cause() {
     let of = |status: Status| refusal(&blocks::Error::Hub { op: "register", source: Box::new(status) });

@@ -507,7 +507,8 @@ mod tests {
         }
     }
 
-    // Promise: processes/host-volumes
+    // A volume that names a PersistentVolumeClaim refers to the dataset of that name. A job with other types of volume,
+    // with several containers, or with values from Secrets is refused.
     #[test]
     fn pvc_volumes_refer_to_additional_datasets() {
         let volumes = json!([

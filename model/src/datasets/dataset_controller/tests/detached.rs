@@ -18,7 +18,6 @@ fn detached(mount: serde_json::Value) -> World {
     world
 }
 
-// Promise: kubernetes/detached-sources
 #[test]
 fn names_that_only_their_cluster_resolves_are_opened_nowhere() {
     let secret = serde_json::json!({ "secretKeyRef": { "name": "keys", "key": "id", "cluster": "a" } });
@@ -38,7 +37,6 @@ fn names_that_only_their_cluster_resolves_are_opened_nowhere() {
     assert_eq!(work_by_cluster(&public.plan()).len(), 2, "a public bucket is still scanned and cached");
 }
 
-// Promise: kubernetes/detached-sources
 #[test]
 fn claim_that_an_earlier_release_detached_is_opened_nowhere() {
     let mut world = detached(serde_json::json!({ "mountPoint": "pvc://data" }));

@@ -13,7 +13,6 @@ fn taint(world: &mut World, cluster: &str) {
     world.clusters.get_mut(cluster).unwrap().spec.taints = serde_json::from_str(r#"[{ "key": "team" }]"#).unwrap();
 }
 
-// Promise: grants/tainted
 #[test]
 fn a_scan_avoids_tainted_and_drained_clusters_while_there_are_others() {
     let mut world = World::new("s3://bucket/d", &["a", "b", "c"]);
@@ -34,7 +33,8 @@ fn a_scan_avoids_tainted_and_drained_clusters_while_there_are_others() {
     assert_eq!(clusters_of(&world, "scan"), ["a"]);
 }
 
-// Promise: grants/tainted
+// A bucket's scan moves away from a tainted or drained cluster while there are other clusters. A folder's scan stays. A
+// tainted cluster may still scan a bucket if it holds the dataset, or if `set-source --cluster` names it.
 #[test]
 fn a_folder_stays_with_its_tainted_machine_and_a_bucket_moves_on() {
     for (uri, scanner) in [("file:///data/d", "a"), ("s3://bucket/d", "b")] {
@@ -46,6 +46,8 @@ fn a_folder_stays_with_its_tainted_machine_and_a_bucket_moves_on() {
     }
 }
 
+// Edits that add no place without a grant are allowed. A dataset in a bucket is admitted, and waits for a granted
+// cluster.
 // Promise: grants/any-place
 // Promise: grants/choices
 // Promise: grants/refusals

@@ -23,7 +23,6 @@ fn an_agent_with_the_feature_scans_and_one_without_is_named() {
     assert!(!is_blamed(&next));
 }
 
-// Promise: datasets/filters-read-only
 #[test]
 fn an_external_engine_does_not_serve_it() {
     let engine = engines::definition("alluxio").unwrap();
