@@ -203,12 +203,14 @@ fn restored_hub_goes_on_where_the_claims_agree_and_nowhere_else() {
     run(api, "status --wait", 0, "");
 
     until_file(&folder.join("st/quiet/0"), "new");
-    for (name, why) in [("moved", "by a cutover that this hub does not know of"), ("tagged", "give up the tags paper")]
+    // The second message replaces the first once the hub has imported the tag from the copy's description.
+    let about_the_tag = ["give up the tags paper", "has been written since this hub's snapshot"];
+    for (name, reasons) in [("moved", &["by a cutover that this hub does not know of"][..]), ("tagged", &about_the_tag)]
     {
-        api.wait_until("datamigrate", name, "/status/message", |message| {
-            message.as_str().is_some_and(|text| text.contains(why))
-        });
-        run(api, "status", 0, why);
+        let says_why = |text: &str| reasons.iter().any(|why| text.contains(why));
+        api.wait_until("datamigrate", name, "/status/message", |message| message.as_str().is_some_and(says_why));
+        let status = run(api, "status", 0, "");
+        assert!(says_why(&status), "{status}");
     }
     assert_eq!(
         (read(&folder.join("st/moved/0")), read(&folder.join("st/tagged/0"))),
