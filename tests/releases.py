@@ -91,7 +91,8 @@ class Store:
     async def relay(self, requests: asyncio.StreamReader, client: asyncio.StreamWriter) -> None:
         async def forward(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
             while data := await reader.read(1 << 16):
-                if fetch := re.match(rb"GET /sources/([^? ]+)", data):
+                # A request with a query asks for a listing or for tags.
+                if fetch := re.match(rb"GET /sources/([^? ]+) ", data):
                     if (key := fetch[1].decode()) in self.held:
                         return
                     if ".fluvial" not in key:
@@ -175,7 +176,8 @@ def make(program: Path, archive: Path) -> None:
     fleet.run(f"hub init --data-dir hub --listen {HUB} --kubeconfig kubeconfig")
     fleet.start("hub")
     until("the hub", lambda: fleet.succeeds("get namespaces"))
-    fleet.run(f"member join --hub https://{HUB} --data-dir agent --token", fleet.run("token create --cluster lab"))
+    token = next(word for word in fleet.run("token create --cluster lab").split() if word.startswith("fluvial."))
+    fleet.run(f"member join --hub https://{HUB} --data-dir agent --token {token}")
     fleet.start("agent")
     until("the agent", lambda: fleet.status("cluster", "lab").get("state") == "Ready")
     fleet.run(f"storage create disk --cluster lab --uri {HOME}/disk")
