@@ -122,8 +122,8 @@ fn the_charts_refuse_other_values_with_which_the_program_would_not_start() {
         (
             "chart",
             "tier",
-            &["/cache", "NVME=/c", "SSD=/c:20G", "SSD=/c:0"][..],
-            &["MEM=/c:1Gi", "HDD=/a:b:5:95-90"][..],
+            &["/cache", "NVME=/c", "SSD=/c:20Gbit", "SSD=/c:0"][..],
+            &["MEM=/c:1Gi", "SSD=/c:20G", "SSD=/c:1.5TiB", "HDD=/a:b:5:95-90"][..],
         ),
         ("chart", "adopt", &["yes", "1"], &["true"]),
         ("chart", "s3Url", &["s3.example.com"], &["https://s3.example.com"]),
