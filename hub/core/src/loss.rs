@@ -124,6 +124,28 @@ pub async fn of_revocation(
     Ok(affected)
 }
 
+/// What a dataset loses if its new labels take it out of Placements that name a version.
+///
+/// # Errors
+/// If the store cannot be read.
+pub async fn of_relabelling(objects: &Objects, old: &ObjectMeta, new: &ObjectMeta) -> Result<Vec<Affected>, ApiError> {
+    let is_left = |Placement { spec, .. }: &Placement| {
+        !spec.version.is_empty() && spec.datasets.includes(old) && !spec.datasets.includes(new)
+    };
+    let mut left = Vec::new();
+    let visit = |page: Vec<KeyValue>| {
+        left.extend(
+            page.iter().filter_map(|item| Some(objects.decode::<Placement>(item).ok()?.object)).filter(is_left),
+        );
+    };
+    let prefix = Placement::INFO.namespace_prefix(&old.namespace);
+    visit_all(&*objects.store, &prefix, Consistency::Linearizable, visit).await?;
+    if left.is_empty() {
+        return Ok(Vec::new());
+    }
+    Ok(Vec::from_iter(named(objects, &old.namespace, &old.name, Change::EndPlacements(&left)).await?))
+}
+
 /// What a change does to one dataset. An unreadable dataset loses nothing, so that it can be deleted.
 async fn named(
     objects: &Objects,

@@ -95,6 +95,22 @@ fn an_edit_of_a_placement_scans_the_source_that_it_relies_on() {
     assert_eq!(api.run("dataset cat d@1:one"), "first");
 }
 
+// Promise: clusters/last-cache
+#[test]
+fn a_dataset_keeps_the_label_by_which_a_placement_holds_a_last_copy() {
+    let (up, source) = fleet();
+    let api = &up.api;
+    run(api, "dataset label d tier=hot", 0, "");
+    run(api, "placement create kept --dataset d@1 --cluster a --wait", 0, "");
+    let by_label = r#"{"spec":{"datasets":{"names":null,"selector":{"matchLabels":{"tier":"hot"}}}}}"#;
+    api.kubectl(&["patch", "placement", "kept", "--type=merge", "-p", by_label]).unwrap();
+    fs::write(source.join("one"), "a later result").unwrap();
+    run(api, "dataset rescan d --wait", 0, "");
+    run(api, "dataset label d team=vision", 0, "");
+    run(api, "dataset label d tier-", 1, "would lose the last copy of d@1");
+    assert_eq!(api.run("dataset cat d@1:one"), "first");
+}
+
 // Promise: protection/belongings
 #[test]
 fn a_new_dataset_inherits_no_cache_rule_or_follower_of_a_deleted_one() {

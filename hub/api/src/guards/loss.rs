@@ -6,7 +6,7 @@ use std::time::Duration;
 use fluvial_base::store::{Txn, TxnOutcome};
 use fluvial_hub_core::admission::is;
 use fluvial_hub_core::grants;
-use fluvial_hub_core::loss::{Affected, of_deletion, of_revocation};
+use fluvial_hub_core::loss::{Affected, of_deletion, of_relabelling, of_revocation};
 use fluvial_hub_core::objects::{Objects, Stored};
 use fluvial_hub_core::status::ApiError;
 use fluvial_kinds::grants::Grants;
@@ -15,6 +15,7 @@ use fluvial_kinds::loss::{self, ALLOW_LOSS, LastCopies};
 use fluvial_kinds::meta::ObjectMeta;
 use fluvial_kinds::resource::{KindInfo, Resource as _, Scope};
 use fluvial_raft::Consistency;
+use serde::Deserialize as _;
 use serde_json::Value;
 
 use crate::state::ApiState;
@@ -68,8 +69,9 @@ pub(crate) async fn check_edit(
     request: Request,
 ) -> Result<Option<String>, ApiError> {
     let is_allowed = request.allow_loss || new["metadata"]["annotations"][ALLOW_LOSS] == "true";
-    let is_relabelled =
-        (is::<Cluster>(info) || is::<Namespace>(info)) && old["metadata"]["labels"] != new["metadata"]["labels"];
+    let is_relabelled = old["metadata"]["labels"] != new["metadata"]["labels"];
+    let is_selected_by_grants = is::<Cluster>(info) || is::<Namespace>(info);
+    let may_scan = !is_allowed && !request.dry_run;
     let affected = if is::<Placement>(info) {
         let (Ok(old), Ok(new)) = (Placement::from_value(old), Placement::from_value(new)) else { return Ok(None) };
         if !loss::may_release(&old.spec, &new.spec) {
@@ -79,18 +81,24 @@ pub(crate) async fn check_edit(
         let is_pinned = !old.spec.version.is_empty();
         let leaving = [old.metadata];
         let affected = of_deletion(&state.objects, info, &leaving).await?;
-        if is_pinned && !is_allowed && !request.dry_run && scan_sources(&state.objects, &affected).await? {
+        if is_pinned && may_scan && scan_sources(&state.objects, &affected).await? {
             of_deletion(&state.objects, info, &leaving).await?
         } else {
             affected
         }
+    } else if is::<Dataset>(info) && is_relabelled {
+        let [Ok(old), Ok(new)] = [old, new].map(|object| ObjectMeta::deserialize(&object["metadata"])) else {
+            return Ok(None);
+        };
+        // The last scan counts. Requesting another would write the dataset, and so conflict with this very edit.
+        of_relabelling(&state.objects, &old, &new).await?
     } else if (is::<AccessGrant>(info) && old["spec"] != new["spec"])
-        || (is_relabelled && !grants::load(&state.objects).await?.is_open())
+        || (is_relabelled && is_selected_by_grants && !grants::load(&state.objects).await?.is_open())
     {
         let (key, value) = (info.key("", new["metadata"]["name"].as_str().unwrap_or_default()), new.to_string());
         let edit = |grants: &mut Grants| _ = grants.apply(&key, Some(value.as_bytes()));
         let affected = of_revocation(&state.objects, &edit).await?;
-        if !is_allowed && !request.dry_run && scan_sources(&state.objects, &affected).await? {
+        if may_scan && scan_sources(&state.objects, &affected).await? {
             of_revocation(&state.objects, &edit).await?
         } else {
             affected
@@ -105,7 +113,7 @@ pub(crate) async fn check_edit(
     let flag = if is::<AccessGrant>(info) { "--allow-loss or " } else { "" };
     let message = format!(
         "this would lose {lost}; {}sync it to a Storage, or give it up with {flag}the annotation {ALLOW_LOSS}=true",
-        if is::<Placement>(info) { "tag it or " } else { "" }
+        if is::<Placement>(info) || is::<Dataset>(info) { "tag it or " } else { "" }
     );
     Err(ApiError::LastCopy { message })
 }
