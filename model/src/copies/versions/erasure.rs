@@ -16,6 +16,7 @@ use crate::file_report::{FileReason, ReportedFile};
 use crate::kinds::dataset::history::{ErasedVersion, Erasure, Gap, Version, listing_hash};
 use crate::kinds::{CopyState, Dataset, DatasetCopy, DatasetStatus};
 use crate::manifest::{Built, RelativePath, Root};
+use crate::place::is_within;
 
 /// The most entries that one request erases from a version.
 pub const MAX_ENTRIES: usize = 100_000;
@@ -65,9 +66,6 @@ pub fn reports_of_extra_files(dataset: &Dataset) -> Vec<(String, Root)> {
 /// Whether a row of a pass's report says that the copy may still have `path`, or a part of it. The row of a directory
 /// stands for everything in it.
 pub fn is_left_in_copy(row: &ReportedFile, path: &RelativePath) -> bool {
-    let is_within = |inner: &str, outer: &str| {
-        inner.strip_prefix(outer).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
-    };
     matches!(row.reason, FileReason::Excluded | FileReason::Foreign | FileReason::Retained | FileReason::Refused)
         && (is_within(&row.path, path.as_str()) || is_within(path.as_str(), &row.path))
 }
