@@ -115,7 +115,7 @@ pub(super) fn ended(state: &mut State<'_>, work: &MigrateWork, report: &MigrateR
     if report.phase == MigratePhase::Done
         && let Some(version) = &report.version
     {
-        copy.keeping.damaged.remove(&version.root);
+        kept::clear_damage(copy, &version.root);
     }
     if has_shrunk && lost > 0 {
         let versions = count(lost as u64, "earlier version", "earlier versions");

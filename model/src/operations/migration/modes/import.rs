@@ -106,7 +106,7 @@ pub(crate) fn ended(state: &mut State<'_>, work: &MigrateWork, report: &MigrateR
         return state.fail(Reason::StorageNotFound, "the dataset or the Storage was deleted meanwhile");
     };
     for (root, _) in &inventory.versions {
-        copy.keeping.damaged.remove(root);
+        kept::clear_damage(copy, root);
     }
     kept::record(copy, inventory);
     let roots: Vec<String> = inventory.versions.iter().map(|(root, _)| root.clone()).collect();
