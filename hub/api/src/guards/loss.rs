@@ -46,10 +46,8 @@ pub(crate) async fn check_deletion(
     request: Request,
 ) -> Result<Vec<String>, ApiError> {
     let is_allowed = request.allow_loss || leaving.iter().all(loss::is_allowed_by);
-    let mut affected = of_deletion(&state.objects, info, leaving).await?;
-    if !is_allowed && !request.dry_run && scan_sources(&state.objects, &affected).await? {
-        affected = of_deletion(&state.objects, info, leaving).await?;
-    }
+    let may_scan = !is_allowed && !request.dry_run;
+    let affected = after_scans(&state.objects, may_scan, || of_deletion(&state.objects, info, leaving)).await?;
     let (lost, kept) = sum(info, affected);
     if !lost.is_empty() && !is_allowed {
         return Err(ApiError::LastCopy { message: format!("{} or the annotation {ALLOW_LOSS}=true", lost.refusal()) });
@@ -80,12 +78,7 @@ pub(crate) async fn check_edit(
         // A Placement that follows its dataset needs no scan here: the hub keeps its cache until one has ended.
         let is_pinned = !old.spec.version.is_empty();
         let leaving = [old.metadata];
-        let affected = of_deletion(&state.objects, info, &leaving).await?;
-        if is_pinned && may_scan && scan_sources(&state.objects, &affected).await? {
-            of_deletion(&state.objects, info, &leaving).await?
-        } else {
-            affected
-        }
+        after_scans(&state.objects, is_pinned && may_scan, || of_deletion(&state.objects, info, &leaving)).await?
     } else if is::<Dataset>(info) && is_relabelled {
         let [Ok(old), Ok(new)] = [old, new].map(|object| ObjectMeta::deserialize(&object["metadata"])) else {
             return Ok(None);
@@ -97,12 +90,7 @@ pub(crate) async fn check_edit(
     {
         let (key, value) = (info.key("", new["metadata"]["name"].as_str().unwrap_or_default()), new.to_string());
         let edit = |grants: &mut Grants| _ = grants.apply(&key, Some(value.as_bytes()));
-        let affected = of_revocation(&state.objects, &edit).await?;
-        if may_scan && scan_sources(&state.objects, &affected).await? {
-            of_revocation(&state.objects, &edit).await?
-        } else {
-            affected
-        }
+        after_scans(&state.objects, may_scan, || of_revocation(&state.objects, &edit)).await?
     } else {
         return Ok(None);
     };
@@ -133,6 +121,17 @@ fn sum(info: &KindInfo, affected: Vec<Affected>) -> (LastCopies, Option<String>)
         "the cache keeps {kept}: it stays until it is synced to a Storage, loses its tags, or its dataset is deleted"
     );
     (lost, (!kept.is_empty()).then_some(warning))
+}
+
+/// Calls `judge` for what a change does to the datasets. If that relies on sources and `may_scan` is set, has them
+/// scanned and asks again.
+async fn after_scans<F: Future<Output = Result<Vec<Affected>, ApiError>>>(
+    objects: &Objects,
+    may_scan: bool,
+    judge: impl Fn() -> F,
+) -> Result<Vec<Affected>, ApiError> {
+    let affected = judge().await?;
+    if may_scan && scan_sources(objects, &affected).await? { judge().await } else { Ok(affected) }
 }
 
 /// Has the sources scanned that alone would have a version after the deletion, since they may be gone or changed.
