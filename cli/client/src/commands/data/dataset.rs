@@ -4,6 +4,7 @@ mod change;
 mod common;
 mod consequences;
 mod copy;
+mod erase;
 mod file_history;
 mod mounts;
 pub(crate) mod recover;

@@ -12,7 +12,8 @@ use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::common::{copies_of, name_and_version, path, scan_now};
-use super::file_history::{EraseArgs, FileHistory};
+use super::erase::EraseArgs;
+use super::file_history::FileHistory;
 use crate::args::{Namespace, duration};
 use crate::client::{self, JSON};
 use crate::commands::common::times::{explain_listed_time, explain_time};
