@@ -106,11 +106,13 @@ async fn explain_loss(
             continue;
         }
         let uri = Uri::parse(&format!("{}/{}", home.uri, history.file))?;
-        for Holder { dataset, path, is_copy } in holders(datasets, &uri, remote_clusters) {
+        for Holder { dataset, path, .. } in
+            holders(datasets, &uri, remote_clusters).into_iter().filter(|one| one.is_copy)
+        {
             let other = FileHistory { name: dataset, file: &path, ..*history };
             for info in list_versions(other.client, other.namespace, dataset, None).await? {
                 let kept = info.version.number;
-                let is_kept = is_copy && info.version.is_displaced() && info.readable;
+                let is_kept = info.version.is_displaced() && info.readable;
                 if is_kept && history.has_same_file(number, &other, kept).await? {
                     return Ok(Some(format!(
                         "a sync of the dataset {dataset} has replaced or removed it in the copy, and keeps it; get it \
