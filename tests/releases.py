@@ -30,9 +30,10 @@ import subprocess
 import sys
 import threading
 import time
-from collections.abc import Callable
 from contextlib import closing
 from pathlib import Path
+
+from upgrade import DEADLINE, until
 
 ARCHIVES = Path(__file__).resolve().parent / "releases"
 HOME = Path("/srv")
@@ -45,15 +46,6 @@ ACCOUNT = (
 NAMES = [f"part-{number % 2}/file-{number}" for number in range(6)]
 # The interrupted pass never gets these two files.
 HELD = {f"interrupted/{name}" for name in NAMES[-2:]}
-DEADLINE = 120
-
-
-def until(what: str, condition: Callable[[], object]) -> None:
-    deadline = time.monotonic() + DEADLINE
-    while not condition():
-        if time.monotonic() > deadline:
-            raise RuntimeError(f"after {DEADLINE} s, still waiting for {what}")
-        time.sleep(0.2)
 
 
 def expect(what: str, found: object, expected: object) -> None:
@@ -83,7 +75,7 @@ class Store:
             self.minio = subprocess.Popen(command, env=environment, stdout=log, stderr=log)
         listener = socket.create_server(("127.0.0.1", PROXY_PORT))
         threading.Thread(target=asyncio.run, args=[self.serve(listener)], daemon=True).start()
-        until("MinIO", lambda: self.request("GET", ""))
+        until("MinIO", lambda: self.request("GET", "") is not None)
 
     async def serve(self, listener: socket.socket) -> None:
         await (await asyncio.start_server(self.relay, sock=listener)).serve_forever()
