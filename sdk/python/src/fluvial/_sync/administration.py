@@ -139,18 +139,20 @@ class Administration:
         folders: str | Iterable[str] = (),
         host_network: Names = (),
         undo: bool = False,
+        allow_loss: bool = False,
     ) -> None:
         """Grants a namespace more places, by name, by a dict of labels, or all with `*`. Runs the CLI.
 
         A folder is `CLUSTER:PATH`. A storage as `NAME:PATH` includes that path, beyond the namespace's own prefix.
         In the clusters of `host_network`, jobs share the machine's network. With `undo`, the places are taken back.
+        A change that would remove the last copy of any data is refused, unless `allow_loss`.
         """
         places = {"cluster": clusters, "storage": storages, "repository": repositories}
         flags: Json = {
             key: selector_text(one) if isinstance(one, Mapping) else names_of(one) for key, one in places.items()
         }
-        flags["host_network"] = names_of(host_network)
-        self._hub.command("namespace allow", name_of(namespace), folder=as_list(folders), undo=undo, **flags)
+        flags |= {"host_network": names_of(host_network), "undo": undo, "allow_loss": allow_loss}
+        self._hub.command("namespace allow", name_of(namespace), folder=as_list(folders), **flags)
 
     def create_grant(
         self,
