@@ -4,7 +4,6 @@
 
 mod claimed;
 pub mod desired;
-pub mod features;
 pub mod inspection;
 pub(crate) mod json;
 pub mod preconditions;

@@ -9,6 +9,7 @@
 
 pub mod audit;
 pub mod cache;
+pub mod compatibility;
 pub mod contents;
 mod copies;
 pub mod footprint;

@@ -597,9 +597,10 @@ pub struct AgentReport {
     pub version: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub control_plane: Option<crate::kinds::cluster::ControlPlane>,
-    /// See [`crate::protocol::features`].
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub features: Vec<String>,
+    /// The agent's [protocol number](crate::compatibility), or 0 if it states none. A hub must be able to read this
+    /// report whatever the number is.
+    #[serde(default)]
+    pub protocol: u32,
     /// Identifies one installation of the agent (one data directory).
     pub instance: String,
     /// Identifies one process of that installation; regenerated at each start.
@@ -628,13 +629,6 @@ pub struct AgentReport {
     /// For a PVC exporter pod: the directories that it exports from its namespace, as `CLAIM/DIR`.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub claims: BTreeSet<String>,
-}
-
-impl AgentReport {
-    /// Whether the agent has one of the [`crate::protocol::features`].
-    pub fn supports(&self, feature: &str) -> bool {
-        self.features.iter().any(|known| known == feature)
-    }
 }
 
 #[cfg(test)]

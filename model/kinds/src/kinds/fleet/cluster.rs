@@ -98,6 +98,9 @@ pub enum ClusterState {
     Ready,
     /// No contact for 10 s. No action is taken.
     Suspect,
+    /// The agent is connected, but it and the hub use different protocols. It keeps its caches and mounts, and gets no
+    /// new work until one of the two is upgraded.
+    NeedsUpgrade,
     /// No contact for 30 s. Placements may choose another cluster; nothing is deleted.
     Unreachable,
     /// The cluster is being removed.
@@ -110,6 +113,7 @@ impl ClusterState {
             Self::Pending => "Pending",
             Self::Ready => "Ready",
             Self::Suspect => "Suspect",
+            Self::NeedsUpgrade => "NeedsUpgrade",
             Self::Unreachable => "Unreachable",
             Self::Leaving => "Leaving",
         }
@@ -155,13 +159,12 @@ pub struct ClusterStatus {
     pub last_seen: Option<Timestamp>,
     pub platform: String,
     pub agent_version: String,
-    /// The state of the cluster's Kubernetes API server. Absent for hosts, and if the agent is too old to report it.
+    /// The state of the cluster's Kubernetes API server. Absent for hosts.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub control_plane: Option<ControlPlane>,
-    /// The optional features that the agent supports. Work that needs any other feature waits until the agent is
-    /// upgraded.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub features: Vec<String>,
+    /// The number of the agent's protocol, which must be the hub's. Absent until the agent has connected.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub protocol: Option<u32>,
     pub engines: Vec<String>,
     pub nodes: Vec<NodeUsage>,
     /// The size of the caches, summed over all nodes and media.
@@ -183,8 +186,7 @@ pub struct ClusterStatus {
     /// Where the agents of other clusters reach the agent, if not at `address`.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub public_address: String,
-    /// The relay that the agent's hub offers. Absent if the hub's relay is turned off, or if the agent is too old to
-    /// use it.
+    /// The relay that the agent's hub offers. Absent if the hub's relay is turned off.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub hub_relay: Option<HubRelay>,
     /// The clusters from which the agent last read through a hub because a direct connection failed, each with the
