@@ -11,7 +11,9 @@ use std::time::Duration;
 use fluvial_member_agent::network::join::{self, join};
 use fluvial_member_agent::{Agent, AgentConfig, JoinConfig, RunningAgent, StartError, UplinkState};
 use fluvial_model::kinds::MigrateVerify;
-use fluvial_model::protocol::desired::{CacheWork, DatasetKey, Endpoint, MigrateWork, RemoveWork, ScanWork, Work};
+use fluvial_model::protocol::desired::{
+    CacheWork, DatasetKey, Endpoint, MigrateWork, Pass, RemoveWork, ScanWork, Work,
+};
 use fluvial_model::protocol::report::{CachePhase, MigratePhase, Report, Version};
 use fluvial_model::uri::Uri;
 use fluvial_proto::v1::ask::Question;
@@ -74,7 +76,6 @@ impl Bed {
             sources: vec![self.endpoint("source")],
             current_root: None,
             changes: None,
-            leaves_objects: false,
             stops_after: None,
             known_digests: None,
             folders: Default::default(),
@@ -94,7 +95,12 @@ impl Bed {
             streams: 2,
             verify: MigrateVerify::Checksum,
             cancel: false,
-            pass: None,
+            pass: Pass::Copy(Default::default()),
+            pass_number: 0,
+            assigned: Default::default(),
+            probes: Default::default(),
+            bytes_per_second: None,
+            location: None,
             folders: Default::default(),
             preconditions: None,
         }
@@ -367,7 +373,6 @@ async fn permanent_failure_is_reported_with_a_reason() {
         sources: vec![bed.endpoint("missing")],
         current_root: None,
         changes: None,
-        leaves_objects: false,
         stops_after: None,
         known_digests: None,
         folders: Default::default(),

@@ -32,9 +32,9 @@ pub mod routing;
 pub mod tenancy;
 
 pub use fluvial_base::{
-    account, archive, audit, backends, backoff, causes, claim, compatibility, contents, copy_options, file_report, health,
-    incarnation, manifest, memory, modes, old_messages, own_names, owner, place, poison, proxy, quoting, reason,
-    source_filter, storage_check, store, text, transfer,
+    account, archive, audit, backends, backoff, causes, claim, compatibility, contents, copy_options, file_report,
+    health, incarnation, manifest, memory, modes, old_messages, own_names, owner, place, poison, proxy, quoting,
+    reason, source_filter, storage_check, store, text, transfer,
 };
 use fluvial_kinds::substitution;
 pub use fluvial_kinds::{

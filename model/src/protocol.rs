@@ -1,11 +1,13 @@
 //! ④⑦ What hubs and agents exchange: assignments ([`desired`]) and the reports on them ([`report`]).
 //!
-//! These types are stored and sent as JSON, so their serialised names never change.
+//! These types are sent and stored as JSON. A change of their shape needs a higher
+//! [protocol number](crate::compatibility), and a step in [`migrations`].
 
 mod claimed;
 pub mod desired;
 pub mod inspection;
 pub(crate) mod json;
+pub mod migrations;
 pub mod preconditions;
 pub mod report;
 pub mod watch;

@@ -90,7 +90,7 @@ pub(crate) fn saved_report(
     repository.convert_error(OP, indexed.dump(&node, &mut File::create(&path).map_err(file_error)?))?;
     let selection = Selection::new(paths);
     let parse_if_selected = |line: String| {
-        // A row that cannot be parsed, such as one with a reason from a later release, is reported as a missing file.
+        // A row that cannot be parsed is reported as a missing file.
         let row = serde_json::from_str(&line).unwrap_or_else(|_| ReportedFile::new("", FileReason::Missing, &line));
         RelativePath::parse(&row.path).ok().is_none_or(|path| selection.intersects(&path)).then_some(row)
     };

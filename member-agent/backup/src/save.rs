@@ -66,7 +66,7 @@ pub struct Save {
     pub repository: Target,
     /// The namespace and name of the dataset to back up.
     pub dataset: Dataset,
-    /// The identity (uid and creation time) of the dataset's namespace. Hubs of earlier releases do not send it.
+    /// The identity (uid and creation time) of the dataset's namespace.
     pub incarnation: Option<Incarnation>,
     /// The sources from which the dataset's files are read.
     pub sources: Vec<OpenMount>,

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use fluvial_model::causes::chain;
 use fluvial_model::manifest::Root;
-use fluvial_model::protocol::desired::{Task, Work};
+use fluvial_model::protocol::desired::Work;
 use fluvial_model::protocol::report::Report;
 use fluvial_transfer::{Journal, TransferError};
 
@@ -103,8 +103,7 @@ fn roots_of(work: &Work, report: Option<&Report>, journal: &Journal) -> Result<V
     // A migration needs the versions that its target keeps and, if it mirrors, the previous version.
     let migration_roots = match work {
         Work::Migrate(work) => {
-            let previous =
-                if let Task::Mirror { previous_root, .. } = work.task() { previous_root.as_ref() } else { None };
+            let previous = work.mirror().and_then(|mirror| mirror.previous_root.as_ref());
             work.kept_roots().chain(previous).collect()
         }
         _ => Vec::new(),

@@ -138,7 +138,6 @@ mod tests {
                 sources: sources(uri),
                 current_root: None,
                 changes: None,
-                leaves_objects: false,
                 stops_after: None,
                 known_digests: None,
                 folders: Default::default(),

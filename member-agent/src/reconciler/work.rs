@@ -23,7 +23,7 @@ use std::time::Duration;
 
 use fluvial_model::backoff::Backoff;
 use fluvial_model::kinds;
-use fluvial_model::protocol::desired::{PausedWork, RestoreWork, Work};
+use fluvial_model::protocol::desired::{MigrateWork, Pass, PausedWork, RestoreWork, Work};
 use fluvial_model::protocol::report::{
     BackupReport, CachePhase, CacheReport, ClaimReport, KeepReport, LeaveReport, MigratePhase, MigrateReport,
     MountReport, Problem, RemoveReport, Report, RepositoryReport, ScanReport, ServeReport, StoredReport,
@@ -267,8 +267,15 @@ impl Dispatcher {
             Work::Migrate(migrate) if let Err(error) = Box::pin(self.copies.probe_ends(id, migrate, secrets)).await => {
                 Err(error)
             }
-            Work::Migrate(migrate) if migrate.imports_kept() => {
+            Work::Migrate(migrate @ MigrateWork { pass: Pass::Import(_), .. }) => {
                 Box::pin(self.copies.import_kept(migrate, secrets)).await
+            }
+            Work::Migrate(migrate @ MigrateWork { pass: Pass::Compare(comparison), .. }) => {
+                let comparing = cancel.run_until_cancelled(self.copies.compare_sources(migrate, comparison, secrets));
+                Box::pin(comparing).await.unwrap_or(Err(WorkError::Cancelled))
+            }
+            Work::Migrate(migrate @ MigrateWork { pass: Pass::Relocate { report }, .. }) => {
+                Box::pin(self.copies.relocate_tables(migrate, report.as_deref(), secrets, cancel)).await
             }
             Work::Migrate(migrate) => {
                 // Three wrappers surround the pass. They stop it if its target PVC may no longer be written, record the
@@ -348,7 +355,7 @@ impl Dispatcher {
                 let progress = self.last_progress(id);
                 let is_output_kept = phase == MigratePhase::Failed && !copy.cancel && self.copies.keep_output(copy);
                 let report = MigrateReport {
-                    pass: copy.pass_number(),
+                    pass: copy.pass_number,
                     kept: is_output_kept,
                     ..MigrateReport::unfinished(phase, progress, Some(problem))
                 };

@@ -34,7 +34,7 @@ async fn run(bench: &Bench, job: CopyJob) -> CopyReport {
 }
 
 fn exact(source: &Location, target: &Location, max_delete: Option<u64>) -> CopyJob {
-    let rules = MirrorRules { delete_foreign: true, is_exact: true, max_delete, ..MirrorRules::default() };
+    let rules = MirrorRules { delete_foreign: true, max_delete, ..MirrorRules::default() };
     CopyJob { mode: Mode::Mirror { previous: None, rules }, ..mirror(source, target, None) }
 }
 

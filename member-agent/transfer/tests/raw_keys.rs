@@ -142,7 +142,7 @@ async fn an_exact_mirror_loses_foreign_keys_of_every_kind() {
     for key in ["theirs/", "theirs/file", "theirs//file", "/lead", "logs/", "a", "kept//a.log"] {
         buckets.put(&format!("new/{key}"), if key.ends_with('/') { b"" } else { b"theirs" });
     }
-    let rules = MirrorRules { delete_foreign: true, is_exact: true, ..MirrorRules::unlimited() };
+    let rules = MirrorRules { delete_foreign: true, ..MirrorRules::unlimited() };
     let report = buckets.run(with_rules(buckets.pass(None), rules)).await;
     assert_eq!(buckets.reported(&report.files, FileReason::Foreign).len(), 1);
     assert!(buckets.keys("new/").contains(&"kept//a.log".to_owned()));
@@ -162,7 +162,7 @@ async fn an_exact_mirror_of_a_folder_loses_the_keys_that_no_folder_has() {
     for key in ["a", "a/b", "a//b", "/lead", "x/../a/b", "data/", &long, "kept//a.log"] {
         buckets.put(&format!("new/{key}"), b"theirs");
     }
-    let rules = MirrorRules { delete_foreign: true, is_exact: true, ..MirrorRules::unlimited() };
+    let rules = MirrorRules { delete_foreign: true, ..MirrorRules::unlimited() };
 
     let report = buckets.run(with_rules(mirror(&source, &buckets.new, None), rules)).await;
 

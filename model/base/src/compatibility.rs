@@ -43,7 +43,8 @@ mod tests {
         assert_eq!(advice(PROTOCOL), None);
         assert!(advice(PROTOCOL + 1).unwrap().ends_with(": upgrade the hub"));
         for unstated in [0, from_header(None), from_header(Some("two"))] {
-            let expected = format!("the agent uses protocol 1, but the hub uses protocol {PROTOCOL}: upgrade the agent");
+            let expected =
+                format!("the agent uses protocol 1, but the hub uses protocol {PROTOCOL}: upgrade the agent");
             assert_eq!(advice(unstated), Some(expected));
         }
     }

@@ -17,7 +17,7 @@ use crate::datasets::dataset_controller::rescan;
 use crate::kinds::copyrule::KEEP_ONLY;
 use crate::kinds::{Dataset, MigrateAction, MigrateMode, OperationPhase};
 use crate::operations::{chosen_version, dependency};
-use crate::protocol::desired::{MigrateWork, Task};
+use crate::protocol::desired::{MigrateWork, Pass};
 use crate::protocol::report::MigrateReport;
 use crate::reason::Reason;
 
@@ -114,7 +114,7 @@ fn begin(state: &mut State<'_>) -> Next {
     }
     // The first four actions make their own checks before they begin.
     match state.action {
-        MigrateAction::VerifyOldSource(_) => modes::old_sources::begin(state, &dataset),
+        MigrateAction::VerifyOldSource(_) => modes::old_sources::begin(state, &dataset, None),
         MigrateAction::Verify(options) => modes::check::verify(state, &dataset, options.repair),
         MigrateAction::UndoCutover(_) => modes::cutover::undo(state, &dataset),
         MigrateAction::ReplaceLostSource(_) => modes::source_lost::begin(state, &dataset),
@@ -198,7 +198,7 @@ fn advance(state: &mut State<'_>, cluster: &str, work: &MigrateWork) -> Next {
     if let Some((plan, path)) = state.status.plan.as_mut().zip(state.inputs.path(work.relay.as_ref(), cluster)) {
         plan.connection = path.describe();
     }
-    protection::extend(state, cluster, &mut work);
+    protection::extend(state, &mut work);
 
     // While there is no final report to handle, `Err` carries the next action.
     let report = match running::result(state, cluster, &work) {
@@ -212,7 +212,7 @@ fn advance(state: &mut State<'_>, cluster: &str, work: &MigrateWork) -> Next {
 
     // The pass has ended. Record what all kinds of pass have in common.
     let report = modes::mirror::with_advice(state, &work, report);
-    state.status.passes.ended = work.pass_number();
+    state.status.passes.ended = work.pass_number;
     state.status.passes.estimated = false;
     preconditions::ended(state, cluster, &work, &report);
     if let Some(result) = &report.result {
@@ -221,8 +221,8 @@ fn advance(state: &mut State<'_>, cluster: &str, work: &MigrateWork) -> Next {
     }
     // The first arm that applies decides. Passes with a special purpose, failures that another route or source may
     // overcome, and dry runs come first, so that the last arms see only the results of real copies.
-    match work.task() {
-        _ if work.writes_tables() => {
+    match work.pass {
+        Pass::Relocate { .. } => {
             modes::relocation::ended(state, &report).err().unwrap_or_else(|| modes::cutover::await_scan(state))
         }
         _ if routes::private_stores::record(state, cluster, &work, &report) => fail_over(state, &work, &report),
@@ -232,20 +232,18 @@ fn advance(state: &mut State<'_>, cluster: &str, work: &MigrateWork) -> Next {
             }
             next => next,
         },
-        Task::Check if work.imports_kept() => modes::import::ended(state, &work, &report),
-        Task::Check => modes::check::record_result(state, &work, &report),
+        Pass::Import(_) => modes::import::ended(state, &work, &report),
+        Pass::Check { .. } => modes::check::record_result(state, &work, &report),
         _ if routes::outage::fails_over(state, &work, &report) => fail_over(state, &work, &report),
-        Task::Mirror { .. } if modes::mirror::falls_back(state, &work, &report) => Next::Continue,
-        _ if work.is_dry_run()
-            && let Some((reason, why)) = selection::refusal(state, &work, &report) =>
-        {
-            follow::end_pass(state, OperationPhase::Failed, reason, &why)
-        }
-        _ if work.is_dry_run() => start::estimated(state, &report),
-        Task::Create | Task::Continue => modes::new_copy::ended(state, cluster, &work, &report),
-        Task::Mirror { .. } if work.target.uri.is_claim() => modes::volume::ended(state, cluster, &work, &report),
-        Task::Mirror { .. } if modes::lost_files::has_any(&report) => modes::lost_files::ended(state, &work, &report),
-        Task::Mirror { .. } => end_mirror_pass(state, &work, &report),
+        _ if work.mirror().is_some() && modes::mirror::falls_back(state, &work, &report) => Next::Continue,
+        Pass::Estimate { .. } | Pass::Compare(_) => match selection::refusal(state, &work, &report) {
+            Some((reason, why)) => follow::end_pass(state, OperationPhase::Failed, reason, &why),
+            None => start::estimated(state, &report),
+        },
+        Pass::Copy(_) | Pass::Restore => modes::new_copy::ended(state, cluster, &work, &report),
+        Pass::Mirror(_) if work.target.uri.is_claim() => modes::volume::ended(state, cluster, &work, &report),
+        Pass::Mirror(_) if modes::lost_files::has_any(&report) => modes::lost_files::ended(state, &work, &report),
+        Pass::Mirror(_) => end_mirror_pass(state, &work, &report),
     }
 }
 
@@ -277,7 +275,7 @@ fn end_mirror_pass(state: &mut State<'_>, work: &MigrateWork, report: &MigrateRe
 /// Prepares a new pass after this one's route has failed. Records the files that the agent has kept, so that the new
 /// pass can continue from them.
 fn fail_over(state: &mut State<'_>, work: &MigrateWork, report: &MigrateReport) -> Next {
-    if matches!(work.task(), Task::Mirror { .. }) {
+    if work.mirror().is_some() {
         running::interrupt_mirror(state, work, report.kept);
     } else if report.kept {
         modes::new_copy::keep_incomplete(state, work, report);

@@ -7,11 +7,11 @@
 //! never has different content.
 
 mod acceptance;
-mod comparison;
 mod contents;
 mod copies;
 mod fallback;
 mod follows;
+mod passes;
 mod pinned;
 mod process;
 mod relayed;
@@ -26,14 +26,15 @@ pub use fluvial_base::store::ASSIGNMENTS;
 use serde::{Deserialize, Serialize};
 
 pub use self::acceptance::{Acceptance, accept};
-pub use self::comparison::Comparison;
 pub use self::contents::{ContentsTask, ContentsWork};
 pub use self::copies::{
-    Allowance, ClaimWork, DescribeWork, Keep, KeepWork, LocationPass, MigrateWork, Pass, Relay, Relocation, RemoveWork,
-    ServeWork, ServedCache, Task, Undo,
+    Allowance, ClaimWork, DescribeWork, KeepWork, MigrateWork, Relay, RemoveWork, ServeWork, ServedCache,
 };
 pub use self::fallback::Fallback;
 pub use self::follows::Follows;
+pub use self::passes::{
+    Comparison, CopySettings, Keep, LocationPass, Mirror, NewCopy, Pass, ReplaceLimit, TableCheck, Transfer, Undo,
+};
 pub use self::pinned::PinnedVersion;
 pub use self::process::{JobNetwork, ProcessMount, ProcessWork};
 pub use self::relayed::{RelayedSource, RelayedSources, SHARED_CONNECTIONS, place_id, write_probe_id};
@@ -92,12 +93,8 @@ pub struct ScanWork {
     /// may list everything instead.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub changes: Option<(String, Vec<String>)>,
-    /// Whether the scan only lists objects whose metadata would cost one request each. It is set when a sync is about
-    /// to read those objects anyway.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub leaves_objects: bool,
-    /// With `leaves_objects`, the scan stops once it has found this many files. Earlier releases neither send nor read
-    /// it, and stop at `LARGE_LISTING`.
+    /// Set when a sync is about to read the sources anyway. The scan then stops once it has found this many files, and
+    /// only lists objects whose metadata would cost one request each.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stops_after: Option<u64>,
     #[serde(default, skip_serializing_if = "FolderCheck::is_default")]
@@ -287,9 +284,6 @@ pub struct MountWork {
     /// Whether every user of the machine may enter.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub allow_other: bool,
-    /// The features that the cache of this version needs. An agent without them keeps the mount as it is.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub cache_features: Vec<String>,
     /// The id of a cutover's request to pause writes. Writes wait for as long as this is set.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hold: Option<String>,
@@ -610,7 +604,7 @@ impl Work {
             Self::Cache(work) => (&work.write_targets, None),
             Self::Mount(work) => (&work.write_targets, None),
             Self::Watch(work) => (&work.mirrors, None),
-            Self::Migrate(work) => (&[], work.comparison().is_none().then_some(&work.target)),
+            Self::Migrate(work) => (&[], (!matches!(work.pass, Pass::Compare(_))).then_some(&work.target)),
             Self::Remove(work) => (&[], Some(&work.target)),
             Self::Keep(work) => (&[], Some(&work.area)),
             Self::Claim(work) => (&[], Some(&work.target)),

@@ -90,7 +90,6 @@ mod tests {
                 allow_empty: false,
                 current_root: None,
                 changes: None,
-                leaves_objects: false,
                 stops_after: None,
                 known_digests: None,
                 folders: FolderCheck { is_elsewhere, accepts_move, ..FolderCheck::default() },

@@ -255,7 +255,7 @@ pub struct MigrateReport {
     /// With `Done`: the version at the target.
     pub version: Option<Version>,
     pub problem: Option<Problem>,
-    /// The number of the pass that this report describes; 0 for work without a pass.
+    /// The number of the pass that this report describes.
     #[serde(default)]
     pub pass: u32,
     /// With `Failed` and `Discarded`: the pass has changed the target, and the changes were not undone.
@@ -275,7 +275,7 @@ pub struct PassResult {
     /// The tally of the files at both ends, set by a pass that has copied. Read it with [`Self::account`].
     #[serde(skip_serializing_if = "Option::is_none")]
     pub account: Option<Account>,
-    /// For an estimate: what the pass would move. Older agents leave it out.
+    /// For an estimate: what the pass would move.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub traffic: Option<Traffic>,
     pub files: Summary,
@@ -288,7 +288,7 @@ pub struct PassResult {
     pub times: Option<PassTimes>,
     /// The root that a scan of the same files would find. The blocks of that manifest are not stored.
     pub listed_as: Option<String>,
-    /// The counts and the names of the files in which the pass's `compared_versions` differ.
+    /// The counts and the names of the files in which the two versions of a comparison differ.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub version_changes: Option<Box<(Changes, Summary)>>,
     /// The sources are really empty: the pass found no file, and would find none without the sources' filters either.
@@ -355,8 +355,8 @@ impl PassResult {
         self.changes.changed_meanwhile + self.files.count(crate::file_report::FileReason::Vanished) > 0
     }
 
-    /// The pass's tally of the files at both ends. Older agents send none, so it is then rebuilt from their counts of
-    /// changes and their file report.
+    /// The pass's tally of the files at both ends. For a pass that has not copied, it is built from the counts of
+    /// changes and the file report.
     pub fn account(&self) -> Account {
         self.account.unwrap_or_else(|| {
             let mut account = Account::of_report(self.changes.at_source(), &self.files);
@@ -478,8 +478,7 @@ pub struct BackupReport {
     pub progress: Progress,
     /// When finished: the snapshot, the bytes read, and the number of snapshots removed by retention.
     pub written: Option<WrittenSnapshot>,
-    /// Set instead of `written` for a snapshot that lacks files. The report then also has a `problem`, which is all
-    /// that an older hub sees.
+    /// Set instead of `written` for a snapshot that lacks files. The report then also has a `problem`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub incomplete: Option<Box<WrittenSnapshot>>,
     pub problem: Option<Problem>,
@@ -583,7 +582,7 @@ pub struct LoadReport {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct StoredReport {
     pub generation: u64,
-    /// Increases with each report of a generation; 0 from agents that do not number their reports.
+    /// Increases with each report of a generation.
     #[serde(default)]
     pub sequence: u64,
     pub report: Report,

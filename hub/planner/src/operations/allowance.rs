@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use fluvial_model::datasets::quota::copies::{self, Request, Usage};
 use fluvial_model::kinds::{DatasetStatus, OperationStatus};
-use fluvial_model::protocol::desired::{MigrateWork, RestoreWork, Task, Work};
+use fluvial_model::protocol::desired::{MigrateWork, Pass, RestoreWork, Work};
 use fluvial_model::protocol::report::{Report, RestoreReport};
 
 use crate::informer::InformerCache;
@@ -61,24 +61,18 @@ pub(super) fn update(
     status: &mut OperationStatus,
 ) {
     let limit = informer.quotas.limit(&work.dataset.namespace, |spec| spec.storage_bytes);
-    let is_limited = match work.task() {
-        // A sync's dry run is limited too. Otherwise a sync that follows its source would be charged for every pass
-        // that the quota then refuses.
-        Task::Mirror { .. } => true,
-        Task::Create | Task::Continue => !work.is_dry_run(),
-        Task::Check => false,
-    };
+    // A sync's dry run is limited too. Otherwise a sync that follows its source would be charged for every pass that the
+    // quota then refuses.
+    let is_limited = work.mirror().is_some() || matches!(work.pass, Pass::Copy(_) | Pass::Restore);
     if (limit.is_none() && work.allowance.is_none()) || !is_limited || work.cancel {
         return;
     }
 
     // Find out how many bytes the agent has listed, if it already runs this pass of the copy.
-    let is_same_pass = |other: &Work| copy_of(other).is_some_and(|copy| copy.pass_number() == work.pass_number());
+    let is_same_pass = |other: &Work| copy_of(other).is_some_and(|copy| copy.pass_number == work.pass_number);
     let running_pass = informer.work_of(&work.operation).find(|assigned| is_same_pass(assigned.work));
     let listed_bytes = match running_pass.as_ref().and_then(|assigned| assigned.report) {
-        Some(Report::Migrate(copy) | Report::Restore(RestoreReport { copy, .. }))
-            if copy.pass == work.pass_number() =>
-        {
+        Some(Report::Migrate(copy) | Report::Restore(RestoreReport { copy, .. })) if copy.pass == work.pass_number => {
             Some(copy.progress.bytes_total)
         }
         _ => None,
@@ -108,8 +102,9 @@ pub(super) fn update(
         Box::new(copies::allow(&Usage { limit, stored: stored_bytes, reserved: reserved_bytes }, request))
     });
     // The files that a sync keeps so that it can be undone get only the space that the copy itself leaves.
-    let undo = work.pass.as_mut().and_then(|pass| pass.undo.as_mut());
-    if let Some((undo, limit)) = undo.zip(limit) {
+    if let Pass::Mirror(mirror) = &mut work.pass
+        && let Some((undo, limit)) = mirror.undo.as_mut().zip(limit)
+    {
         let room =
             (limit.bytes.saturating_add(request.before)).saturating_sub(stored_bytes + reserved_bytes + request.after);
         undo.room = Some(undo.room.map_or(room, |other| other.min(room)));

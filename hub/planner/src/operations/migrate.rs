@@ -154,11 +154,11 @@ async fn step(
     inputs: &Inputs<'_>,
 ) -> Result<migration::Plan, ObjectError> {
     let next = migration::step(inputs);
-    let running_pass = inputs.assigned.map(|(_, work)| work.pass_number());
+    let running_pass = inputs.assigned.map(|(_, work)| work.pass_number);
     let new_pass = next
         .assignment
         .as_ref()
-        .filter(|(_, work)| work.preconditions.is_some() && Some(work.pass_number()) != running_pass);
+        .filter(|(_, work)| work.preconditions.is_some() && Some(work.pass_number) != running_pass);
     let Some(place) = new_pass.and_then(|(cluster, work)| work.target.place(cluster)) else { return Ok(next) };
     let registry = registry::around(context, informer, vec![place]).await?;
     Ok(migration::step(&Inputs { registry: &registry, ..*inputs }))

@@ -210,7 +210,7 @@ fn failure(work: &Work, problem: Problem) -> Report {
         let request = scan.request.clone();
         return Report::Scan(ScanReport { generation: scan.generation, request, problem, ..ScanReport::default() });
     }
-    let pass = if let Work::Migrate(pass) = work { pass.pass_number() } else { 0 };
+    let pass = if let Work::Migrate(pass) = work { pass.pass_number } else { 0 };
     Report::Migrate(MigrateReport {
         pass,
         ..MigrateReport::unfinished(MigratePhase::Failed, Progress::default(), problem)

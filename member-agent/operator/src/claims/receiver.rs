@@ -178,21 +178,17 @@ pub async fn sweep(client: &Client, running: impl FnOnce() -> Vec<String>) -> Re
 
 #[cfg(test)]
 mod tests {
-    use fluvial_model::protocol::desired::Task;
-
     use super::*;
 
     const PLAIN: Security = Security { is_restricted: false, default_user: None, may_keep_owners: false };
 
     /// A sync of the dataset `set` into the claim `disk`.
     fn work(keeps_owners: bool) -> MigrateWork {
-        let pass = json!({
-            "number": 1, "task": Task::Create, "dry_run": false, "assigned": "2027-01-01T00:00:00Z",
-            "keeps_owners": keeps_owners,
-        });
+        let pass = json!({ "mirror": { "settings": { "options": { "keepOwners": keeps_owners } } } });
         let work = json!({
             "dataset": { "namespace": "team", "name": "set", "uid": "u" }, "operation": "o",
             "sources": [], "target": { "uri": "pvc://disk" }, "streams": 0, "pass": pass,
+            "pass_number": 1, "assigned": "2027-01-01T00:00:00Z",
         });
         serde_json::from_value(work).unwrap()
     }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use fluvial_model::protocol::desired::{MigrateWork, Relay, ServeWork, Task};
+use fluvial_model::protocol::desired::{MigrateWork, Pass, Relay, ServeWork};
 use fluvial_model::protocol::report::{Problem, Report};
 use fluvial_model::reason::Reason;
 use fluvial_model::routing::relays::EXPOSE;
@@ -60,10 +60,12 @@ impl CopyTasks {
     ) -> Result<(Vec<SourceMount>, Vec<OpenMount>), WorkError> {
         let Some(relay @ Relay { cluster, .. }) = &work.relay else {
             let mut mounts = locate::mounts(&work.sources, secrets, &self.core.env.transfer)?;
-            let needs_readable = work.root.is_none() && work.location().is_some_and(|location| location.needs_readable);
+            let needs_readable =
+                work.root.is_none() && work.location.as_ref().is_some_and(|location| location.needs_readable);
             for mount in &mut mounts {
                 mount.location.selection.needs_readable = needs_readable;
-                mount.location.selection.reports_losses = matches!(work.task(), Task::Mirror { .. });
+                mount.location.selection.reports_losses =
+                    work.mirror().is_some() || matches!(work.pass, Pass::Compare(_));
             }
             let open_mounts = self.core.open(&work.dataset, &mounts)?;
             return Ok((mounts, open_mounts));

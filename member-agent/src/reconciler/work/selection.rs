@@ -1,7 +1,7 @@
 //! Distinguishes a source that has no files from one whose filter selects none of them.
 
 use fluvial_model::claim::DIRECTORY;
-use fluvial_model::protocol::desired::{MigrateWork, Task};
+use fluvial_model::protocol::desired::MigrateWork;
 use fluvial_model::protocol::report::{MigrateReport, Report};
 use fluvial_transfer::backend::{Detail, Found};
 use tokio::sync::mpsc;
@@ -17,7 +17,7 @@ impl CopyTasks {
         let has_files = version.as_ref().map_or(result.changes.at_source(), |version| version.totals.files) > 0;
         let is_filtered = work.sources.iter().any(|source| !source.filter.is_empty());
         // Work with a relay is skipped, because a relay cannot list the sources without their filters.
-        if has_files || !is_filtered || work.relay.is_some() || !matches!(work.task(), Task::Mirror { .. }) {
+        if has_files || !is_filtered || work.relay.is_some() || work.mirror().is_none() {
             return;
         }
         let mut unfiltered_work = Box::new(work.clone());

@@ -26,7 +26,6 @@ fn scan(name: &str, assignment_generation: u64, content: i64) -> Assignment {
         sources: Vec::new(),
         current_root: None,
         changes: None,
-        leaves_objects: false,
         stops_after: None,
         known_digests: None,
         folders: Default::default(),

@@ -77,7 +77,7 @@ impl Mode {
 
     /// Whether the job is an exact mirror, which also removes files that Fluvial did not write, anywhere in the target.
     pub(crate) const fn is_exact(self) -> bool {
-        matches!(self, Self::Mirror { rules: MirrorRules { delete_foreign: true, is_exact: true, .. }, .. })
+        matches!(self, Self::Mirror { rules: MirrorRules { delete_foreign: true, .. }, .. })
     }
 
     /// Whether the job is a mirror that reports a file and carries on when the file's contents in the chosen version
@@ -144,8 +144,7 @@ pub struct CopyJob {
     pub options: CopyOptions,
     /// Whether the report of a mirror's pass also names each file that the pass writes, renames or removes.
     pub names_changes: bool,
-    /// Whether the target is a Kubernetes volume. There, [`MirrorRules::delete_foreign`] applies everywhere, not only
-    /// in tables.
+    /// Whether the target is a Kubernetes volume.
     pub is_volume: bool,
     /// The permission bits to clear on a mirror's new entries when their source states no mode.
     pub umask: u32,

@@ -48,20 +48,3 @@ impl CopyOptions {
         keep_locks || keep_owners
     }
 }
-
-/// The names that the options have in a pass, which hubs and agents of earlier releases read and write. Use it as
-/// `#[serde(flatten, with = "InPass")]`.
-///
-/// Serde builds a [`CopyOptions`] from exactly these fields, so this does not compile while it lacks an option.
-#[derive(Debug, Serialize, Deserialize)]
-#[serde(remote = "CopyOptions")]
-pub struct InPass {
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    server_side: bool,
-    #[serde(rename = "keeps_owners", default, skip_serializing_if = "std::ops::Not::not")]
-    keep_owners: bool,
-    #[serde(rename = "keeps_locks", default, skip_serializing_if = "std::ops::Not::not")]
-    keep_locks: bool,
-    #[serde(rename = "restore", default, skip_serializing_if = "Option::is_none")]
-    restore_archived: Option<RestoreTier>,
-}

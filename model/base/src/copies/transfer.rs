@@ -170,13 +170,9 @@ pub struct MirrorRules {
     pub cannot_keep: bool,
     /// Remove files before writing new ones, to make room.
     pub delete_before: bool,
-    /// Files that Fluvial did not write are removed from tables and marked directories.
+    /// Files that Fluvial did not write are removed.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub delete_foreign: bool,
-    /// With `delete_foreign`, files that Fluvial did not write are also removed outside tables and marked directories.
-    /// Hubs of earlier releases never ask for that.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub is_exact: bool,
     /// If a table in the mirror has commits that Fluvial did not write, stop only if the source has something to add to
     /// that table.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
@@ -225,7 +221,6 @@ impl MirrorRules {
             recently_removed: _,
             allow_empty: _,
             delete_foreign: _,
-            is_exact: _,
             accepts_later_commits: _,
             defers_doubtful: _,
             no_delete: _,

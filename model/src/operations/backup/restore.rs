@@ -22,7 +22,7 @@ use crate::kinds::{
 use crate::meta::{RESTORE_SCOPE, TRUSTED};
 use crate::operations::hold_up;
 use crate::operations::migration::{DEFAULT_STREAMS, not_cleaned_up, phase_reason};
-use crate::protocol::desired::{DatasetKey, Endpoint, MigrateWork, RestoreWork};
+use crate::protocol::desired::{DatasetKey, Endpoint, MigrateWork, Pass, RestoreWork};
 use crate::protocol::preconditions::Preconditions;
 use crate::protocol::report::{MigratePhase, RestoreReport};
 use crate::reason::Reason;
@@ -200,7 +200,12 @@ fn restore_work(
             verify: MigrateVerify::default(),
             streams: spec.parallelism.unwrap_or(DEFAULT_STREAMS),
             cancel: false,
-            pass: None,
+            pass: Pass::Restore,
+            pass_number: 0,
+            assigned: metadata.creation_timestamp.unwrap_or_default(),
+            probes: Default::default(),
+            bytes_per_second: None,
+            location: None,
             preconditions: Some(Box::new(preconditions)),
             folders: Default::default(),
         },

@@ -21,7 +21,7 @@ use crate::kinds::{
 };
 use crate::operations::chosen_version::Chosen;
 use crate::operations::dependency::DependencyState;
-use crate::protocol::desired::{Follows, MigrateWork, Pass, Relay, ServeWork, Task};
+use crate::protocol::desired::{Follows, MigrateWork, Pass, Relay, ServeWork};
 use crate::protocol::report::{MigrateReport, ServeReport, Version};
 use crate::protocol::watch::WatchReport;
 use crate::reason::Reason;
@@ -185,8 +185,9 @@ impl<'a> State<'a> {
         for copy in &mut self.dataset_status.homes {
             copy.keeping.pass.take_if(|operation| operation == name);
         }
-        if let Some(copy) =
-            work.filter(|work| work.updates_mirror() || work.imports_kept()).and_then(|work| self.home_of(work))
+        if let Some(copy) = work
+            .filter(|work| work.updates_mirror() || matches!(work.pass, Pass::Import(_)))
+            .and_then(|work| self.home_of(work))
         {
             copy.keeping.pass = Some(name.clone());
         }
@@ -297,10 +298,7 @@ impl<'a> State<'a> {
             == report.version.as_ref().map(|version| &version.root)
             || self.dataset_status.scanned_root.as_ref() == listed_root;
         // The last scan takes precedence over the pass if it ran later, or if the pass listed only some paths.
-        let was_listed_since = work
-            .pass
-            .as_ref()
-            .is_some_and(|pass| self.dataset_status.scanned_time > Some(pass.assigned) || !knows_all(pass));
+        let was_listed_since = self.dataset_status.scanned_time > Some(work.assigned) || !knows_all(work);
 
         // The version is superseded if the dataset has other sources now, or a better listing has found other contents.
         route::refreshed_sources(&work.sources, dataset, self.inputs.storages).is_none()
@@ -346,17 +344,17 @@ impl<'a> State<'a> {
         let copied_version = self.found(report, version);
         records::make_current(&mut self.dataset_status, &copied_version);
         derive_size_texts(&mut self.dataset_status);
-        if let (None, Some(pass), Some(result)) = (&work.root, &work.pass, &report.result)
-            && knows_all(pass)
+        if let (None, Some(result)) = (&work.root, &report.result)
+            && knows_all(work)
         {
-            let is_partial = pass.follows.as_ref().is_some_and(Follows::is_partial);
+            let is_partial = work.follows().is_some_and(Follows::is_partial);
             self.dataset_status.scan.full_scan_time = if is_partial {
                 self.dataset_status.scan.full_scan_time.or(self.dataset_status.scanned_time)
             } else {
                 None
             };
             self.dataset_status.scanned_root.clone_from(&result.listed_as);
-            self.dataset_status.scanned_time = self.dataset_status.scanned_time.max(Some(pass.assigned));
+            self.dataset_status.scanned_time = self.dataset_status.scanned_time.max(Some(work.assigned));
             self.dataset_status.report = result.files.unsupported();
             if is_first_version && let Some(dataset) = self.inputs.dataset {
                 first_sync::end_scan(
@@ -472,8 +470,8 @@ impl<'a> State<'a> {
 }
 
 /// Whether a pass covers all paths of the sources: it lists them all, or a folder watch has reported every change.
-fn knows_all(pass: &Pass) -> bool {
-    pass.follows.as_ref().is_none_or(|follows| follows.is_watched || !follows.is_partial())
+fn knows_all(work: &MigrateWork) -> bool {
+    work.follows().is_none_or(|follows| follows.is_watched || !follows.is_partial())
 }
 
 /// The reason and message of a pass that has failed.
@@ -499,7 +497,7 @@ fn serving(inputs: &Inputs<'_>, work: &MigrateWork, executor: &str) -> Option<(S
         peer_address: path.peer_address,
         through_hub: path.through_hub,
         sources: work.sources.clone(),
-        for_mirror: matches!(work.task(), Task::Mirror { .. }),
+        for_mirror: work.mirror().is_some(),
         folders: work.folders.clone(),
         cache: None,
     };

@@ -222,9 +222,9 @@ pub(super) fn end_pass(state: &mut State<'_>, phase: OperationPhase, reason: Rea
     let is_complete = phase == OperationPhase::Complete;
     let found_no_changes = is_complete && has_found_nothing(state);
     let status = &mut state.status;
-    let pass = state.inputs.assigned.and_then(|(_, work)| work.pass.as_ref());
+    let pass = state.inputs.assigned.map(|(_, work)| work);
     // The source changes that the pass was given. They count as copied only if the pass is complete.
-    let source_changes = if is_complete { pass.and_then(|pass| pass.follows.as_ref()) } else { None };
+    let source_changes = if is_complete { pass.and_then(|pass| pass.follows()) } else { None };
     let start_time = pass.map(|pass| pass.assigned).or(status.passes.round_time.take()).unwrap_or(now);
     let pace = pace(operation, seconds(start_time, now));
     let follow = status.follow.get_or_insert_default();

@@ -11,7 +11,7 @@ use crate::copies::cutover::CATALOG_DIRECTORY;
 use crate::copies::overlaps::{self, Occupant, Target};
 use crate::kinds::copyrule::FOR_RULE;
 use crate::kinds::{Dataset, DatasetCopy, MigrateMode, OperationPhase, Storage};
-use crate::protocol::desired::{Endpoint, MigrateWork, Task};
+use crate::protocol::desired::{Endpoint, MigrateWork};
 use crate::protocol::preconditions::Preconditions;
 use crate::protocol::report::{MigrateReport, PassResult};
 use crate::reason::Reason;
@@ -174,7 +174,7 @@ pub(super) fn attach(state: &mut State<'_>, executor: &str, work: &mut MigrateWo
         work.folders = folders::check(&dataset, reader, inputs.clusters);
     }
     let spec = &inputs.operation.spec;
-    let only_reads = state.action.reads_old_sources() || (*work.task() == Task::Check && work.sources.is_empty());
+    let only_reads = state.action.reads_old_sources() || (work.is_maintenance() && work.sources.is_empty());
     // An import needs no overlap check, because it is meant to write into the dataset's source.
     if only_reads || spec.to.dataset.is_some() {
         return Ok(());
@@ -190,7 +190,7 @@ pub(super) fn attach(state: &mut State<'_>, executor: &str, work: &mut MigrateWo
     };
 
     // A target in a Storage also has an ownership claim.
-    let storage = if *work.task() == Task::Check { checked_storage(state) } else { state.storage() };
+    let storage = if work.is_maintenance() { checked_storage(state) } else { state.storage() };
     if let Some(storage) = storage {
         attach_claim(state, &dataset, storage, work, &mut preconditions);
     }
@@ -224,7 +224,7 @@ fn attach_claim(
     let may_prove_cutover =
         inputs.operation.spec.mode == MigrateMode::Cutover && state.status.passes.deadline.is_some();
     claim.is_source |= may_prove_cutover;
-    let writes = *work.task() != Task::Check;
+    let writes = !work.is_maintenance();
     if writes {
         if takes_over {
             claims::take_over(&mut copy, inputs.now);
@@ -256,19 +256,19 @@ pub(super) fn ended(state: &mut State<'_>, cluster: &str, work: &MigrateWork, re
     // If the agent found another owner's claim, record that the dataset has lost the copy. Repairs and dry runs are
     // exempt: they do not increase the claim's counter, so the claim may have advanced since they were assigned.
     if let Some(problem) = ownership_refusal
-        && *work.task() != Task::Check
+        && !work.is_maintenance()
         && !work.is_dry_run()
         && let Some(copy) = state.home_of(work).filter(|copy| !copy.root.is_empty() || !copy.mirror)
     {
         claims::lose(copy, &problem.message, false);
         // A sync between locations tries again after a conflict, and each attempt raises the counter. Undo that, or the
         // counter would in time catch up with a claim that is ahead of the hub.
-        copy.claim.counter = copy.claim.counter.saturating_sub(work.location().is_some().into());
+        copy.claim.counter = copy.claim.counter.saturating_sub(work.location.is_some().into());
     }
 
     // A sync of folders or URIs that has a result was accepted at its target, so any earlier conflict is over.
     if work.updates_mirror()
-        && work.location().is_some()
+        && work.location.is_some()
         && report.result.is_some()
         && let Some(copy) = state.home_of(work)
     {

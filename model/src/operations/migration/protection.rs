@@ -6,8 +6,7 @@ use crate::copies::versions::{Keeping, keeping, may_have_files_of};
 use crate::copies::{kept, last_copy};
 use crate::kinds::copyrule::FOR_RULE;
 use crate::kinds::{CopyState, DatasetCopy, MigrateMode};
-use crate::protocol::desired::{Keep, MigrateWork};
-use crate::protocol::features;
+use crate::protocol::desired::{Keep, MigrateWork, Pass};
 use crate::protocol::report::{MigratePhase, MigrateReport};
 use crate::text::count;
 
@@ -64,17 +63,11 @@ pub(super) fn begin(state: &mut State<'_>, work: &mut MigrateWork) {
 
 /// Replaces a running pass if the mirror's version has been tagged or pinned since the pass began. The new pass resumes
 /// from the journal, and its result shows whether the version could still be kept.
-pub(super) fn extend(state: &mut State<'_>, cluster: &str, work: &mut MigrateWork) {
+pub(super) fn extend(state: &mut State<'_>, work: &mut MigrateWork) {
     let has_ended = |report: &MigrateReport| {
-        report.pass == work.pass_number() && matches!(report.phase, MigratePhase::Done | MigratePhase::Failed)
+        report.pass == work.pass_number && matches!(report.phase, MigratePhase::Done | MigratePhase::Failed)
     };
-    let agent_keeps_versions =
-        state.inputs.clusters.get(cluster).is_some_and(|cluster| features::supports(cluster, features::KEPT_VERSIONS));
-    if !work.updates_mirror()
-        || !agent_keeps_versions
-        || state.is_stopping()
-        || state.inputs.report.is_some_and(has_ended)
-    {
+    if !work.updates_mirror() || state.is_stopping() || state.inputs.report.is_some_and(has_ended) {
         return;
     }
     let Some(copy) = state.home_of(work).cloned() else { return };
@@ -86,7 +79,7 @@ pub(super) fn extend(state: &mut State<'_>, cluster: &str, work: &mut MigrateWor
         set_kept_versions(state, work, roots_to_keep);
 
         // A higher pass number makes the agent start the pass anew.
-        work.pass.iter_mut().filter(|pass| pass.keep.is_some()).for_each(|pass| pass.number += 1);
+        work.pass_number += u32::from(work.keep().is_some());
     }
 }
 
@@ -96,10 +89,11 @@ fn set_kept_versions(state: &mut State<'_>, work: &mut MigrateWork, roots: Vec<S
     if !roots.is_empty()
         && let Some(storage) = state.storage()
         && let Some(copy) = state.home_of(work)
-        && let Some((area, pass)) = kept::area(copy, storage).zip(work.pass.as_mut())
+        && let Some(area) = kept::area(copy, storage)
+        && let Pass::Mirror(mirror) = &mut work.pass
     {
         roots.iter().for_each(|root| kept::add(&mut copy.keeping.written_for, root));
-        pass.keep = Some(Keep { area, roots });
+        mirror.keep = Some(Keep { area, roots });
     }
 }
 

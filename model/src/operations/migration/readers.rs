@@ -6,7 +6,7 @@ use super::rules::{self, DELETE_FOREIGN};
 use crate::display::first_paths;
 use crate::kinds::datamigrate::DryRunRefusal;
 use crate::kinds::{MigrateAction, MigrateMode};
-use crate::protocol::desired::MigrateWork;
+use crate::protocol::desired::{MigrateWork, Pass};
 use crate::protocol::report::PassResult;
 use crate::reason::Reason;
 use crate::transfer::Changes;
@@ -18,7 +18,7 @@ pub(super) fn record(state: &mut State<'_>, work: &MigrateWork, result: &PassRes
         state.status.tables.clone_from(tables);
     }
     let MigrateAction::Cutover(options) = state.action else { return };
-    if work.writes_tables() {
+    if matches!(work.pass, Pass::Relocate { .. }) {
         return;
     }
     if let Some(agent_warnings) = &result.warnings {

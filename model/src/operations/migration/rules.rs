@@ -41,7 +41,6 @@ pub(super) fn of(state: &State<'_>, can_keep: bool) -> MirrorRules {
         cannot_keep,
         delete_before: mirror_options.delete_before,
         delete_foreign: mirror_options.delete_foreign,
-        is_exact: mirror_options.delete_foreign,
         no_delete: state.action.sync().no_delete,
         skips_busy: operation.metadata.annotations.contains_key(FOR_RULE),
         reports_lost: state.copies_other_version() && !operation.metadata.annotations.contains_key(FOR_RULE),

@@ -7,7 +7,7 @@ use super::routes::outage;
 use super::{buckets, external, follow, space, undo};
 use crate::copies::copy_state;
 use crate::kinds::{OperationPhase, Progress};
-use crate::protocol::desired::{MigrateWork, Task};
+use crate::protocol::desired::{MigrateWork, Pass};
 use crate::protocol::report::{MigratePhase, MigrateReport, Problem};
 use crate::reason::Reason;
 use crate::routing::route;
@@ -45,8 +45,12 @@ pub(super) fn result(state: &mut State<'_>, cluster: &str, work: &MigrateWork) -
     // Keeps the assignment. With `cancel` set, the agent stops the pass and removes a partial new copy.
     let keep_assigned = |cancel| Next::Assign(cluster.to_owned(), Box::new(MigrateWork { cancel, ..work.clone() }));
     // Dry runs and checks leave no partial copy to remove, so they end without waiting for the agent.
-    if is_stopping && (work.is_dry_run() || *work.task() == Task::Check) {
-        return Err(state.cancel(if work.writes_tables() { STOPPED_RELOCATION } else { "stopped" }));
+    if is_stopping && (work.is_dry_run() || work.is_maintenance()) {
+        return Err(state.cancel(if matches!(work.pass, Pass::Relocate { .. }) {
+            STOPPED_RELOCATION
+        } else {
+            "stopped"
+        }));
     }
     // An estimate stays Pending, so that it uses no slot and no budget.
     state.status.operation.phase = if work.is_dry_run() { OperationPhase::Pending } else { OperationPhase::Executing };
@@ -55,7 +59,7 @@ pub(super) fn result(state: &mut State<'_>, cluster: &str, work: &MigrateWork) -
         // unassigned.
         interrupt_mirror(state, work, !work.is_dry_run());
         let phase = if is_stopping { OperationPhase::Cancelled } else { OperationPhase::Failed };
-        state.status.passes.ended = work.pass_number();
+        state.status.passes.ended = work.pass_number;
         state.status.passes.estimated = false;
         return Err(if is_stopping {
             state.finish(phase, Reason::ClusterRemoved, &message)
@@ -64,13 +68,13 @@ pub(super) fn result(state: &mut State<'_>, cluster: &str, work: &MigrateWork) -
         });
     }
     // A report about an earlier pass or another target says nothing about this pass.
-    let is_current = |report: &&MigrateReport| report.pass == work.pass_number() && !report.is_elsewhere(&work.target);
+    let is_current = |report: &&MigrateReport| report.pass == work.pass_number && !report.is_elsewhere(&work.target);
     let report = inputs.report.filter(is_current);
     let has_ended = report.is_some_and(|report| matches!(report.phase, MigratePhase::Done | MigratePhase::Failed));
     if outage::is_abandoned(state, cluster, work) && (is_stopping || !has_ended) {
         // The pass's progress is unknown, so assume that it has written to the mirror.
         interrupt_mirror(state, work, true);
-        state.status.passes.ended = work.pass_number();
+        state.status.passes.ended = work.pass_number;
         state.status.passes.estimated = false;
         let message = format!("its pass was given up, because cluster {cluster} is Unreachable");
         return Err(if is_stopping {
@@ -94,9 +98,9 @@ pub(super) fn result(state: &mut State<'_>, cluster: &str, work: &MigrateWork) -
     }
 
     // A dry run or check that has been unable to start for too long counts as failed.
-    let cannot_begin = (work.is_dry_run() || (*work.task() == Task::Check && report.progress.files_total == 0))
+    let cannot_begin = (work.is_dry_run() || (work.is_maintenance() && report.progress.files_total == 0))
         && problem.is_some()
-        && work.pass.as_ref().is_some_and(|pass| inputs.now.duration_since(pass.assigned) > PATIENCE);
+        && inputs.now.duration_since(work.assigned) > PATIENCE;
     Err(match report.phase {
         MigratePhase::Done | MigratePhase::Failed if !is_stopping && !work.cancel => return Ok(report.clone()),
         _ if cannot_begin => return Ok(MigrateReport { phase: MigratePhase::Failed, ..report.clone() }),
@@ -104,7 +108,7 @@ pub(super) fn result(state: &mut State<'_>, cluster: &str, work: &MigrateWork) -
         MigratePhase::Discarded if !is_stopping && work.updates_mirror() => {
             interrupt_mirror(state, work, report.kept);
             space::collect(state, cluster, work);
-            state.status.passes.ended = work.pass_number();
+            state.status.passes.ended = work.pass_number;
             state.status.passes.estimated = false;
             Next::Continue
         }
@@ -137,7 +141,7 @@ fn removed_cluster(inputs: &Inputs<'_>, cluster: &str, work: &MigrateWork, stop:
 /// Ends the operation after its agent has stopped a cancelled pass. A mirror stays, whereas an incomplete new copy is
 /// retired.
 fn discarded(state: &mut State<'_>, work: &MigrateWork, report: &MigrateReport) -> Next {
-    if matches!(work.task(), Task::Mirror { .. }) {
+    if work.mirror().is_some() {
         interrupt_mirror(state, work, report.kept);
         return state.cancel("stopped; the copy stays, and the next sync continues it");
     }
@@ -156,7 +160,7 @@ fn discarded(state: &mut State<'_>, work: &MigrateWork, report: &MigrateReport) 
 /// Records that a pass over a mirror ended early. If this operation created the mirror and never wrote to it, the
 /// mirror is removed from the catalog.
 pub(super) fn interrupt_mirror(state: &mut State<'_>, work: &MigrateWork, has_written: bool) {
-    if !matches!(work.task(), Task::Mirror { .. }) {
+    if work.mirror().is_none() {
         return;
     }
     if has_written {

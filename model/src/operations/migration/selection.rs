@@ -3,7 +3,7 @@
 
 use super::context::State;
 use crate::locations::has_given_patterns;
-use crate::protocol::desired::{Follows, MigrateWork, Task};
+use crate::protocol::desired::{Follows, MigrateWork};
 use crate::protocol::report::MigrateReport;
 use crate::reason::Reason;
 
@@ -16,14 +16,14 @@ pub(super) fn refusal(state: &State<'_>, work: &MigrateWork, report: &MigrateRep
         // count as selected: one may be an unreadable directory, whose files the filter never saw.
         Some(version) => version.totals.files.max(result.account().source.saturating_sub(result.account().left_out)),
         // An estimate for a few changed paths does not count the others.
-        None if work.pass.as_ref()?.follows.as_ref().is_some_and(Follows::is_partial) => return None,
+        None if work.follows().is_some_and(Follows::is_partial) => return None,
         None => result.changes.at_source(),
     };
     let selects_nothing = selected_files == 0
         && !result.has_empty_sources
         && result.files.failed == 0
         && work.root.is_none()
-        && matches!(work.task(), Task::Mirror { .. })
+        && work.mirror().is_some()
         && state.inputs.dataset?.spec.mounts.iter().any(has_given_patterns);
     let copyable_clause = if result.files.left_out > 0 { " that can be copied" } else { "" };
     let message = format!(

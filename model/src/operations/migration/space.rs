@@ -11,14 +11,14 @@ use crate::copies::kept;
 use crate::kinds::DatasetCopy;
 use crate::kinds::dataset::Maintenance;
 use crate::manifest::short_hash;
-use crate::protocol::desired::{MigrateWork, Task};
+use crate::protocol::desired::MigrateWork;
 use crate::protocol::report::MigrateReport;
 use crate::reason::Reason;
 use crate::text::count;
 
 /// Whether a pass is blocked for lack of space, and a new pass would have more space.
 pub(super) fn should_restart(state: &mut State<'_>, work: &MigrateWork, report: &MigrateReport) -> bool {
-    let Task::Mirror { rules, .. } = work.task() else { return false };
+    let Some(rules) = work.mirror().map(|mirror| mirror.rules) else { return false };
     let is_full = report.problem.as_ref().is_some_and(|problem| problem.retrying && problem.reason == Reason::NoSpace);
     let removes_first_now = state.action.mirror().delete_before && !rules.delete_before;
     is_full && work.updates_mirror() && (removes_first_now || fewer_roots(state, work).is_some())

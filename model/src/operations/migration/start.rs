@@ -5,15 +5,17 @@ use super::context::{Next, State, failure};
 use super::routes::{cheapest, outage, private_stores, through};
 use super::{buckets, external, follow, location_sync, readers, rules};
 use crate::copies::cutover::QUIET_SECONDS;
-use crate::copy_options::CopyOptions;
 use crate::datasets::dataset_controller::rescan;
 use crate::display::human_bytes;
 use crate::kinds::copyrule::FOR_RULE;
 use crate::kinds::datamigrate::{MigratePlan, NAMES_CHANGES, Room};
-use crate::kinds::{Dataset, MigrateAction, MigrateMode, MigrateVerify, OperationPhase, Progress, Storage};
-use crate::operations::{chosen_version, hold_up};
-use crate::protocol::desired::{DatasetKey, MigrateWork, Pass, Relocation, Task};
-use crate::protocol::features;
+use crate::kinds::{
+    DataMigrate, Dataset, MigrateAction, MigrateMode, MigrateVerify, OperationPhase, Progress, Storage,
+};
+use crate::operations::hold_up;
+use crate::protocol::desired::{
+    CopySettings, DatasetKey, MigrateWork, Mirror, NewCopy, Pass, ReplaceLimit, TableCheck, Transfer,
+};
 use crate::protocol::preconditions::FolderCheck;
 use crate::protocol::report::MigrateReport;
 use crate::reason::Reason;
@@ -23,29 +25,37 @@ use crate::routing::pricing::{Prices, Rate};
 use crate::routing::route::{self, NoRoute, Route, Source};
 use crate::tenancy::budget::{self};
 use crate::tenancy::{folders, residency};
-use crate::transfer::{Changes, LARGE_LISTING, Payload, Traffic};
+use crate::transfer::{Changes, MirrorRules, Payload, Traffic};
 use crate::uri::Uri;
 
 /// The note in a plan that counts every file, although the target already has some of them.
 pub(super) const UPPER_BOUND: &str = "at most: the files that the target has already are not transferred";
 
-/// A pass (one agent's run over a dataset's files) whose target and task are known, but whose route is not chosen yet.
+/// A pass (one agent's run over a dataset's files) whose target is known, but whose route is not chosen yet.
 pub(super) struct Request<'a> {
     pub(super) dataset: &'a Dataset,
     pub(super) target: &'a Storage,
     pub(super) uri: Uri,
-    pub(super) task: Task,
     pub(super) verify: MigrateVerify,
 }
 
-/// Whether a cluster's agent supports passes. An older agent can only make a new copy.
-pub(super) fn knows_passes(state: &State<'_>, cluster: &str) -> bool {
-    state.inputs.clusters.get(cluster).is_some_and(|cluster| features::supports(cluster, features::SYNC))
+/// What a transfer writes to.
+pub(super) enum Task {
+    /// A new copy, or with `continues` one that another operation left incomplete.
+    NewCopy { continues: bool },
+    /// A mirror, whose last pass ended with `previous_root`.
+    Mirror { previous_root: Option<String>, rules: MirrorRules },
+}
+
+impl Task {
+    const fn is_mirror(&self) -> bool {
+        matches!(self, Self::Mirror { .. })
+    }
 }
 
 /// Starts a pass that copies from the best of `sources`. If the pass needs an estimate first, starts the estimate
 /// instead.
-pub(super) fn copy(state: &mut State<'_>, request: &Request<'_>, sources: &[Source]) -> Next {
+pub(super) fn copy(state: &mut State<'_>, request: &Request<'_>, task: &Task, sources: &[Source]) -> Next {
     let spec = &state.inputs.operation.spec;
     if !spec.storage_class.is_empty() && !request.uri.is_object_store() {
         let message =
@@ -74,40 +84,47 @@ pub(super) fn copy(state: &mut State<'_>, request: &Request<'_>, sources: &[Sour
     if let Err(next) = check_can_start(state, &prices, request, &route, rate) {
         return next;
     }
-    let PricedPass { estimate, is_priced, over_budget, max_bytes } = price(state, &prices, request, &route, rate);
+    let PricedPass { estimate, is_priced, over_budget, max_bytes } = price(state, &prices, request, task, &route, rate);
 
-    // Build the assignment. If an estimate is needed first, it is sent as a dry run.
-    let mut work = work(state, request, &route);
-    if let Some(pass) = &mut work.pass {
-        pass.max_bytes = if state.status.passes.estimated { max_bytes } else { None };
-        pass.has_fallback = has_fallback;
-        // Do not probe the source if another copy can be read instead. If the source does not answer, switching to that
-        // copy is better than looking for another route to the source.
-        pass.probes.source &= !has_fallback;
-        // Some storage classes have a retrieval fee, and only the listing of an estimate shows the objects' classes.
-        let may_have_fees = spec.max_cost.is_some() && work.sources.iter().any(|source| source.uri.is_object_store());
-        let restores_archived = spec.copy.restore_archived.is_some();
-        let may_not_fit = state.size_is_unknown() && request.target.spec.capacity_bytes.is_some();
-        pass.dry_run = !state.status.passes.estimated
-            && (spec.common.dry_run || is_priced || restores_archived || may_have_fees || may_not_fit);
-        if pass.dry_run {
-            pass.samples = through::needs_sample(state, &prices, &route, request.target);
-            if !spec.common.dry_run {
-                pass.relocation = None;
-            }
-            state.wait(format!("waiting until {} has compared source and target", route.executor));
-            return Next::Assign(route.executor, Box::new(work));
+    // Some storage classes have a retrieval fee, and only the listing of an estimate shows the objects' classes.
+    let may_have_fees =
+        spec.max_cost.is_some() && route.source.endpoints.iter().any(|source| source.uri.is_object_store());
+    let restores_archived = spec.copy.restore_archived.is_some();
+    let may_not_fit = state.size_is_unknown() && request.target.spec.capacity_bytes.is_some();
+    let is_estimated = state.status.passes.estimated;
+    let needs_estimate =
+        !is_estimated && (spec.common.dry_run || is_priced || restores_archived || may_have_fees || may_not_fit);
+
+    // Build the assignment. If an estimate is needed first, that is sent instead.
+    let mut transfer = transfer(state, request, task, &route, max_bytes.filter(|_| is_estimated), has_fallback);
+    let pass = if needs_estimate {
+        if let Transfer::Mirror(mirror) = &mut transfer {
+            mirror.table_check.take_if(|_| !spec.common.dry_run);
         }
+        Pass::Estimate { of: transfer, samples: through::needs_sample(state, &prices, &route, request.target) }
+    } else {
+        transfer.into()
+    };
+    let mut work = work(state, request, &route, pass);
+    // Do not probe the source if another copy can be read instead. If the source does not answer, switching to that
+    // copy is better than looking for another route to the source.
+    work.probes.source &= !has_fallback;
+    work.shares_target = state.inputs.operation.target().is_none()
+        && request.uri.is_object_store()
+        && matches!(task, Task::NewCopy { continues: false });
+    if needs_estimate {
+        state.wait(format!("waiting until {} has compared source and target", route.executor));
+        return Next::Assign(route.executor, Box::new(work));
     }
 
     // Assign the real pass, unless it would break a rule on removals or exceed the budget.
-    let broken_rule = match (&request.task, &estimate) {
+    let broken_rule = match (task, &estimate) {
         (Task::Mirror { rules: mirror_rules, .. }, Some(changes)) => rules::refusal(mirror_rules, changes),
         _ => None,
     };
     let refusal = broken_rule.or(over_budget.map(|why| (Reason::OverBudget, why)));
     if spec.common.dry_run {
-        return finish_dry_run(state, request, estimate, refusal);
+        return finish_dry_run(state, task, estimate, refusal);
     }
     match refusal {
         Some((reason, message)) => follow::end_pass(state, OperationPhase::Failed, reason, &message),
@@ -141,8 +158,8 @@ fn wait_or_fail(state: &mut State<'_>, request: &Request<'_>, no_route: NoRoute)
 
 /// Checks that a routed pass can start now. Otherwise `Err` carries the next action.
 ///
-/// The pass fails if its route cannot keep locks or the dataset does not fit into the Storage. It waits if the agent is
-/// too old, a scan is needed, or a cheaper copy will soon exist.
+/// The pass fails if its route cannot keep locks or the dataset does not fit into the Storage. It waits if a scan is
+/// needed, or a cheaper copy will soon exist.
 fn check_can_start(
     state: &mut State<'_>,
     prices: &Prices<'_>,
@@ -153,11 +170,6 @@ fn check_can_start(
     let inputs = state.inputs;
     if let Some(why) = buckets::lock_refusal(&inputs.operation.spec, route, &request.uri) {
         return Err(state.fail(Reason::Unsupported, &why));
-    }
-    if state.chosen.is_some()
-        && let Some(why) = chosen_version::too_old(&route.executor, inputs.clusters)
-    {
-        return Err(state.wait(why));
     }
     let is_direct = route.relay.is_none() && route.source.maybe_shared;
     if is_direct
@@ -189,7 +201,14 @@ struct PricedPass {
 }
 
 /// Computes the size and the cost of a pass, and stores them in `status.plan`.
-fn price(state: &mut State<'_>, prices: &Prices<'_>, request: &Request<'_>, route: &Route, rate: Rate) -> PricedPass {
+fn price(
+    state: &mut State<'_>,
+    prices: &Prices<'_>,
+    request: &Request<'_>,
+    task: &Task,
+    route: &Route,
+    rate: Rate,
+) -> PricedPass {
     let inputs = state.inputs;
     let spec = &state.inputs.operation.spec;
     let mut plan = plan(request, route);
@@ -203,7 +222,7 @@ fn price(state: &mut State<'_>, prices: &Prices<'_>, request: &Request<'_>, rout
         .as_ref()
         .is_none_or(|old_plan| (&old_plan.from_uri, &old_plan.executor) == (&plan.from_uri, &plan.executor));
     let estimate = if state.status.passes.estimated { state.status.changes } else { None };
-    let traffic = measure(state, prices, request, route, estimate, &mut plan);
+    let traffic = measure(state, prices, request, task, route, estimate, &mut plan);
 
     // Add the prices and the notes for the user to the plan.
     let files = estimate.map_or(plan.files, |estimate| estimate.at_source());
@@ -254,7 +273,7 @@ fn price(state: &mut State<'_>, prices: &Prices<'_>, request: &Request<'_>, rout
 /// Completes a user's dry run. Its message says whether the real run would be refused, and otherwise what it would do.
 fn finish_dry_run(
     state: &mut State<'_>,
-    request: &Request<'_>,
+    task: &Task,
     estimate: Option<Changes>,
     refusal: Option<(Reason, String)>,
 ) -> Next {
@@ -269,7 +288,7 @@ fn finish_dry_run(
     }
     if let Some((reason, why)) = refusal {
         message += &state.record_dry_run_refusal(reason, why);
-    } else if let (Task::Mirror { .. }, Some(changes)) = (&request.task, &estimate) {
+    } else if let (Task::Mirror { .. }, Some(changes)) = (task, &estimate) {
         let failed_files = state.status.operation.report.as_ref().map_or(0, |report| report.failed);
         message.extend(rules::plan_remarks(changes, failed_files).iter().map(|remark| format!("; {remark}")));
     }
@@ -287,7 +306,7 @@ pub(super) fn assign(state: &mut State<'_>, route: &Route, work: MigrateWork) ->
         return Next::Idle;
     }
     // An exhausted budget must not keep a copy from being checked and repaired.
-    state.charge = if *work.task() == Task::Check { None } else { state.status.plan.as_ref().map(budget::cost_of) };
+    state.charge = if work.is_maintenance() { None } else { state.status.plan.as_ref().map(budget::cost_of) };
     operation.phase = OperationPhase::Executing;
     operation.reason = Reason::Planning;
     operation.message = format!("starting in cluster {}", route.executor);
@@ -354,71 +373,80 @@ fn accepted_root(state: &State<'_>) -> Option<String> {
 ///
 /// Without `relocateTables`, only the first pass of a cutover reads their metadata files, because the later passes must
 /// finish before the deadline.
-fn relocation_step(state: &State<'_>) -> Option<Relocation> {
+fn table_check(state: &State<'_>) -> Option<TableCheck> {
     if state.action.cutover().relocate_tables {
-        return Some(Relocation::Check { checked: state.status.root.clone() });
+        return Some(TableCheck::Relocatable { checked: state.status.root.clone() });
     }
-    let is_first_pass = matches!(state.action, MigrateAction::Cutover(_) | MigrateAction::UndoCutover(_))
-        && state.status.passes.deadline.is_none();
-    is_first_pass.then_some(Relocation::Warn)
+    let is_first_pass = matches!(state.action, MigrateAction::Cutover(_)) && state.status.passes.deadline.is_none();
+    is_first_pass.then_some(TableCheck::Warn)
 }
 
-/// Builds the assignment for the next pass on a route. Callers adjust it for dry runs and special passes, and its
-/// preconditions are attached later.
-pub(super) fn work(state: &State<'_>, request: &Request<'_>, route: &Route) -> MigrateWork {
-    let operation = state.inputs.operation;
-    let metadata = &request.dataset.metadata;
+/// Whether the next pass must read every file. Only the first pass of a cutover does: the later passes just detect
+/// writers, and must finish before the deadline.
+pub(super) fn reads_source(state: &State<'_>) -> bool {
+    state.action.reads_every_file() && state.status.passes.deadline.is_none()
+}
+
+/// Whether a pass reads a given version from the dataset's own sources; see [`CopySettings::takes_all_keys`].
+pub(super) fn takes_all_keys(state: &State<'_>, route: &Route) -> bool {
+    route.source.root.is_some() && !state.is_copy(&route.source) && !state.copies_other_version()
+}
+
+/// Describes the transfer that does `task` on a route.
+fn transfer(
+    state: &State<'_>,
+    request: &Request<'_>,
+    task: &Task,
+    route: &Route,
+    max_bytes: Option<u64>,
+    has_fallback: bool,
+) -> Transfer {
+    let DataMigrate { metadata, spec, .. } = state.inputs.operation;
     let reads_own_sources = route.source.root.is_none();
-    let is_check = request.task == Task::Check;
-    let relocation = if is_check { None } else { relocation_step(state) };
+    let table_check = table_check(state);
     // The passes of a cutover that look for problems with tables also look for locks that it would leave behind.
-    let looks_for_locks = relocation.is_some() && !operation.spec.copy.keep_locks;
-    let pass = Pass {
-        number: state.status.passes.ended + 1,
-        task: request.task.clone(),
-        dry_run: false,
-        max_bytes: None,
-        assigned: state.inputs.now,
+    let looks_for_locks = table_check.is_some() && !spec.copy.keep_locks;
+    let settings = CopySettings {
+        options: if task.is_mirror() { spec.copy } else { spec.copy.for_new_copy() },
+        max_bytes,
+        takes_all_keys: takes_all_keys(state, route),
+        has_fallback,
+        describes_buckets: (spec.common.dry_run || looks_for_locks) && reads_own_sources,
+    };
+    let (previous_root, rules) = match task {
+        Task::NewCopy { continues } => return Transfer::Copy(NewCopy { settings, continues: *continues }),
+        Task::Mirror { previous_root, rules } => (previous_root.clone(), *rules),
+    };
+    let source_root = route.source.root.clone().or_else(|| state.dataset_status.root.clone());
+    let base_root = if reads_own_sources { accepted_root(state) } else { None };
+    Transfer::Mirror(Box::new(Mirror {
+        settings,
+        previous_root,
+        rules,
         keep: None,
         undo: None,
         follows: if reads_own_sources { follow::changes(state) } else { None },
-        // Only the first pass of a cutover reads every file. The later passes just detect writers, and must finish
-        // before the deadline.
-        reads_source: state.action.reads_every_file() && state.status.passes.deadline.is_none(),
-        takes_all_keys: !reads_own_sources && !state.is_copy(&route.source) && !state.copies_other_version(),
-        options: match request.task {
-            Task::Mirror { .. } => operation.spec.copy,
-            Task::Create | Task::Continue => operation.spec.copy.for_new_copy(),
-            Task::Check => CopyOptions::default(),
-        },
-        copies_while_listing: state.size_is_unknown() || state.total_files() >= LARGE_LISTING,
-        has_fallback: false,
-        probes: private_stores::to_probe(state, route, request.target),
-        replace_limit: route
-            .source
-            .root
-            .clone()
-            .or_else(|| state.dataset_status.root.clone())
-            .zip(state.action.sync().max_replace),
-        replace_base: if reads_own_sources { accepted_root(state) } else { None },
+        replace_limit: source_root.zip(state.action.sync().max_replace).map(|(source_root, max_files)| ReplaceLimit {
+            max_files,
+            source_root,
+            base_root,
+        }),
         spare_bytes: spare_bytes(state, request),
-        imports_kept: false,
-        comparison: None,
-        compared_versions: None,
-        describes_buckets: (operation.spec.common.dry_run || looks_for_locks) && reads_own_sources,
-        samples: false,
+        table_check,
+        without_lost: state.status.passes.lost.as_ref().map(|report| report.rows_root.clone()),
+        reads_source: reads_source(state),
         // If a cutover gives up, its last pass shows which files keep changing.
-        names_changes: matches!(request.task, Task::Mirror { .. })
-            && (operation.metadata.annotations.contains_key(NAMES_CHANGES) || state.status.passes.deadline.is_some()),
+        names_changes: metadata.annotations.contains_key(NAMES_CHANGES) || state.status.passes.deadline.is_some(),
         // An operation that was created in a Kubernetes cluster waits for permission to write the claim, because the
         // manifest that gives it may be applied later. One created on the hub fails instead, so that its user notices.
-        awaits_consent: request.uri.is_claim() && operation.metadata.labels.contains_key(CLUSTER_LABEL),
-        relocation,
-        bytes_per_second: operation.spec.bytes_per_second,
-        location: location_sync::pass(operation, request.dataset),
-        without_lost: state.status.passes.lost.as_ref().filter(|_| !is_check).map(|report| report.rows_root.clone()),
-    };
-    let has_options = pass.options != CopyOptions::default() || pass.bytes_per_second.is_some();
+        awaits_consent: request.uri.is_claim() && metadata.labels.contains_key(CLUSTER_LABEL),
+    }))
+}
+
+/// Builds the assignment for the operation's next pass on a route. Its preconditions are attached later.
+pub(super) fn work(state: &State<'_>, request: &Request<'_>, route: &Route, pass: Pass) -> MigrateWork {
+    let operation = state.inputs.operation;
+    let metadata = &request.dataset.metadata;
     MigrateWork {
         dataset: DatasetKey {
             namespace: metadata.namespace.clone(),
@@ -430,16 +458,19 @@ pub(super) fn work(state: &State<'_>, request: &Request<'_>, route: &Route) -> M
         relay: route.relay.clone(),
         sources: buckets::sources_with_options(&operation.spec, &route.source.endpoints),
         allowance: None,
-        shares_target: operation.target().is_none() && request.uri.is_object_store() && request.task == Task::Create,
+        shares_target: false,
         target: buckets::with_options(&operation.spec, route::storage_endpoint(request.target, request.uri.clone())),
         streams: operation.spec.parallelism.unwrap_or(0),
         verify: request.verify,
         cancel: false,
         preconditions: None,
         folders: FolderCheck::default(),
-        // An agent that is too old for passes gets a plain new copy, if no option needs more.
-        pass: (request.task != Task::Create || has_options || knows_passes(state, &route.executor))
-            .then(|| Box::new(pass)),
+        pass,
+        pass_number: state.status.passes.ended + 1,
+        assigned: state.inputs.now,
+        probes: private_stores::to_probe(state, route, request.target),
+        bytes_per_second: operation.spec.bytes_per_second,
+        location: location_sync::pass(operation, request.dataset).map(Box::new),
     }
 }
 
@@ -449,6 +480,7 @@ fn measure(
     state: &State<'_>,
     prices: &Prices<'_>,
     request: &Request<'_>,
+    task: &Task,
     route: &Route,
     estimate: Option<Changes>,
     plan: &mut MigratePlan,
@@ -471,13 +503,15 @@ fn measure(
         } else {
             spec.copy.server_side && request.verify == MigrateVerify::Checksum && proves_copies(&request.uri)
         };
-        expected_traffic(prices, request, route, Payload::of_totals(plan.bytes, plan.files), allows_server_side, plan)
+        let payload = Payload::of_totals(plan.bytes, plan.files);
+        let allows_server_side = allows_server_side && (task.is_mirror() || has_all_digests(route));
+        expected_traffic(prices, request, route, payload, allows_server_side, plan)
     });
     if traffic.copied.bytes > 0 {
         plan.reasons.insert(0, format!("server-side copy, directed by {}", plan.executor));
         "server-side".clone_into(&mut plan.route);
     }
-    if matches!(request.task, Task::Mirror { .. }) && plan.bytes > 0 {
+    if task.is_mirror() && plan.bytes > 0 {
         plan.server_side = server_side_note(spec.copy.server_side, request, route, &traffic).unwrap_or_default();
     }
     traffic
@@ -518,6 +552,12 @@ fn server_side_note(
     Some(format!("{store_bytes} copied inside the store, and {agent_bytes} through the agent{why}"))
 }
 
+/// Whether a route reads a copy's own files, without set-aside ones. Only then are all digests known, so that a new copy
+/// need not read the files.
+pub(super) fn has_all_digests(route: &Route) -> bool {
+    route.source.root.is_some() && route.source.endpoints.iter().all(|endpoint| endpoint.version.is_none())
+}
+
 /// Predicts the traffic of a pass that no agent has estimated: `payload` is either copied inside the store, or sent
 /// through the agent. May add a reason to `plan`.
 pub(super) fn expected_traffic(
@@ -530,11 +570,6 @@ pub(super) fn expected_traffic(
 ) -> Traffic {
     let store_can_copy =
         route::server_side(&route.source, &route::storage_endpoint(request.target, request.uri.clone()));
-    // A new copy must read each file whose digest is unknown. All digests are known only when the source is a copy's
-    // own files, without set-aside ones.
-    let is_plain_copy =
-        route.source.root.is_some() && route.source.endpoints.iter().all(|endpoint| endpoint.version.is_none());
-    let allows_server_side = allows_server_side && (is_plain_copy || matches!(request.task, Task::Mirror { .. }));
 
     // `Some(true)`: the store can copy by itself. `Some(false)`: it can only if both ends turn out to have the same
     // keys.

@@ -33,7 +33,7 @@ pub(super) fn resume(state: &mut State<'_>, cluster: &str, mut work: MigrateWork
         token.known_predecessor = Some(predecessor.id.clone());
     }
     // A higher pass number makes the agent start the pass anew.
-    work.pass.iter_mut().for_each(|pass| pass.number += 1);
+    work.pass_number += 1;
     Next::Assign(cluster.to_owned(), Box::new(work))
 }
 

@@ -12,7 +12,7 @@ use crate::kinds::copyrule::FOR_RULE;
 use crate::kinds::datamigrate::RECENTLY_REMOVED;
 use crate::kinds::dataset::history::{Cause, KeptFor};
 use crate::kinds::{CopyState, MigrateAction};
-use crate::protocol::desired::{MigrateWork, Task, Undo};
+use crate::protocol::desired::{MigrateWork, Pass, Undo};
 use crate::protocol::report::{MigrateReport, PassResult, Totals, Version};
 use crate::text::count;
 use crate::transfer::Displaced;
@@ -44,20 +44,19 @@ pub(super) fn begin(state: &mut State<'_>, work: &mut MigrateWork, mut earlier_r
     let may_lose_foreign = may_lose_foreign(state);
     let Some(copy) = state.home_of(work).cloned().filter(|_| keep_seconds(state) > Some(0)) else { return };
     let area = state.storage().and_then(|storage| kept::area(&copy, storage)).filter(|_| has_place(state, &copy.uri));
-    let Some((area, pass)) = area.zip(work.pass.as_mut()) else { return };
+    let (Some(area), Pass::Mirror(mirror)) = (area, &mut work.pass) else { return };
     if state.dataset_status.versions.iter().any(|version| version.root == copy.root) {
         kept::add(&mut earlier_roots, &copy.root);
     }
     let recorded_run = copy.keeping.displacing_runs.unwrap_or(0);
     let kept_bytes = copy.kept_bytes;
-    let undo = Undo { area, roots: earlier_roots, recorded_run, kept_bytes, room: pass.spare_bytes, may_lose_foreign };
-    pass.undo = Some(Box::new(undo));
+    let room = mirror.spare_bytes;
+    mirror.undo = Some(Undo { area, roots: earlier_roots, recorded_run, kept_bytes, room, may_lose_foreign });
 }
 
 /// The root of the version that the copy had when a pass began, if the pass keeps it.
 fn previous_root(work: &MigrateWork) -> Option<&String> {
-    let Task::Mirror { previous_root, .. } = work.task() else { return None };
-    previous_root.as_ref().filter(|root| work.undo().is_some_and(|undo| undo.roots.contains(root)))
+    work.mirror()?.previous_root.as_ref().filter(|root| work.undo().is_some_and(|undo| undo.roots.contains(root)))
 }
 
 /// Makes a restore point of the version `root`, which the pass's copy keeps.

@@ -320,7 +320,7 @@ const fn is_maintenance(work: &Work) -> bool {
 /// longer allow to run. `None` if the work has nothing to clean up.
 pub fn cancelled(mut work: Work) -> Option<Work> {
     match &mut work {
-        Work::Migrate(copy) if copy.is_dry_run() || *copy.task() == Task::Check => return None,
+        Work::Migrate(copy) if copy.is_dry_run() || copy.is_maintenance() => return None,
         Work::Migrate(copy) | Work::Restore(RestoreWork { copy, .. }) => copy.cancel = true,
         Work::Process(job) => job.cancel = true,
         _ => return None,

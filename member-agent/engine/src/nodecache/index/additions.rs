@@ -1,4 +1,4 @@
-//! The columns and tables that were added to the index without raising its schema version. Older releases ignore them.
+//! The columns and tables that were added to the index without raising its schema version.
 
 use rusqlite::Connection;
 

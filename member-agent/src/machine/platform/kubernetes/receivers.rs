@@ -42,7 +42,7 @@ impl Kubernetes {
         // An agent that has just started may not know the hub's name for a DataMigrate's Dataset yet. That DataMigrate
         // may be the one that asks for this sync, so a refusal is retried.
         let may_be_asked = !is_asked_here && hub_names.contains(&None);
-        let retries_refusal = may_be_asked || work.pass.as_ref().is_some_and(|pass| pass.awaits_consent);
+        let retries_refusal = may_be_asked || work.mirror().is_some_and(|mirror| mirror.awaits_consent);
         match Box::pin(receiver::reconcile(&self.client, &pod, work, is_asked_here, is_connected)).await {
             Ok(State::Applied) => Ok(()),
             Ok(State::Waiting(why)) => Err(problem(Reason::NotWritable, explain(&why), true)),

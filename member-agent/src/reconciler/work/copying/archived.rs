@@ -75,12 +75,10 @@ impl CopyTasks {
         let restored = Restored::default();
         loop {
             let mut report = Box::pin(self.migrate(id, generation, work, secrets, &restored, cancel)).await?;
-            let (Report::Migrate(MigrateReport { result: Some(result), progress, .. }), Some(pass)) =
-                (&mut report, &work.pass)
-            else {
+            let Report::Migrate(MigrateReport { result: Some(result), progress, .. }) = &mut report else {
                 return Ok(report);
             };
-            if pass.describes_buckets {
+            if work.settings().is_some_and(|settings| settings.describes_buckets) {
                 result.buckets = cancel
                     .run_until_cancelled(self.bucket_settings(work, secrets))
                     .await

@@ -14,18 +14,16 @@ use crate::state::blocks;
 use crate::state::ledger::Secrets;
 
 impl CopyTasks {
-    /// Reports how the sources differ from the version that was copied. `job` is the name under which the journal
-    /// records the copy.
+    /// Reports how the sources differ from the version that was copied.
     pub(crate) async fn compare_sources(
         &self,
         work: &MigrateWork,
         comparison: &Comparison,
-        job: String,
         secrets: &Secrets,
     ) -> Result<Report, WorkError> {
         let (_, sources) = self.sources(work, secrets)?;
-        let raw_keys = Some((self.journal.clone(), job));
-        let copied_by = if work.reads_source() { None } else { raw_keys.clone() };
+        let raw_keys = Some((self.journal.clone(), super::migrate::job_id(work)));
+        let copied_by = if comparison.reads_source { None } else { raw_keys.clone() };
         let is_in_folder = !work.target.uri.is_object_store();
         let root = self.core.pulled(comparison.root.as_deref()).await?;
         let baseline = root.map(|root| Baseline { root, copied_by, raw_keys, is_in_folder });
@@ -34,9 +32,9 @@ impl CopyTasks {
         blocks::push_report(&self.core.link, &self.core.blocks, &files).await?;
         // An error is ignored, because an undo must work even if a manifest is gone. Without these counts, the hub
         // compares the roots of the versions.
-        let version_changes = Box::pin(self.version_changes(work)).await.ok().flatten();
+        let version_changes = Box::pin(self.version_changes(comparison)).await.ok().flatten();
         Ok(Report::Migrate(MigrateReport {
-            pass: work.pass_number(),
+            pass: work.pass_number,
             result: Some(Box::new(PassResult { changes, files, version_changes, ..PassResult::default() })),
             ..MigrateReport::unfinished(MigratePhase::Done, Progress::default(), None)
         }))
@@ -44,8 +42,8 @@ impl CopyTasks {
 
     /// Compares the two versions that the pass names, and returns the counts and the summary of changed files. `None`
     /// if it names none.
-    async fn version_changes(&self, work: &MigrateWork) -> Result<Option<Box<(Changes, Summary)>>, WorkError> {
-        let Some(roots) = work.pass.as_ref().and_then(|pass| pass.compared_versions.as_ref()) else { return Ok(None) };
+    async fn version_changes(&self, comparison: &Comparison) -> Result<Option<Box<(Changes, Summary)>>, WorkError> {
+        let Some(roots) = &comparison.versions else { return Ok(None) };
         let roots = self.core.pulled_all(roots, false).await?;
         let (changes, files) = compare_versions(roots[0], roots[1], &self.core.blocks).await?;
         blocks::push_report(&self.core.link, &self.core.blocks, &files).await?;

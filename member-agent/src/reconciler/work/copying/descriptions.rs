@@ -47,7 +47,7 @@ impl CopyTasks {
         let description = description.map(|description| serde_json::json!(description).to_string());
         let result = PassResult { predecessor: Some(Predecessor { description, ..predecessor }), ..Default::default() };
         Ok(Report::Migrate(MigrateReport {
-            pass: work.pass_number(),
+            pass: work.pass_number,
             result: Some(Box::new(result)),
             ..MigrateReport::unfinished(MigratePhase::Failed, Progress::default(), None)
         }))

@@ -30,7 +30,7 @@ fn reaches(nearby: &preconditions::NearbyPlace, secrets: &Secrets, context: &Tra
     opened.map(Reach::Open).into_iter().chain(named.map(Reach::Named)).collect()
 }
 
-/// Builds the preconditions for a pass from an older hub, which sends none. A pass that updates a copy in place must
+/// Builds the preconditions for a pass to which the hub has attached none. A pass that updates a copy in place must
 /// not write into the folders that it reads.
 fn default_preconditions(work: &MigrateWork) -> Preconditions {
     let folders =

@@ -69,7 +69,7 @@ impl CopyTasks {
             inventory.versions.extend(area_inventory.versions);
         }
         Ok(Report::Migrate(MigrateReport {
-            pass: work.pass_number(),
+            pass: work.pass_number,
             result: Some(Box::new(PassResult { inventory: Some(inventory), ..PassResult::default() })),
             ..MigrateReport::unfinished(MigratePhase::Done, Progress::default(), None)
         }))

@@ -8,7 +8,7 @@ use fluvial_model::display::human_bytes;
 use fluvial_model::kinds::{self, MigrateVerify};
 use fluvial_model::manifest::{RelativePath, lookup};
 use fluvial_model::modes::umask_in_status;
-use fluvial_model::protocol::desired::{DatasetKey, Endpoint, MigrateWork, Pass, RemoveWork, Task};
+use fluvial_model::protocol::desired::{DatasetKey, Endpoint, MigrateWork, Mirror, Pass, RemoveWork};
 use fluvial_model::protocol::report::{
     MigratePhase, MigrateReport, Problem, RemoveReport, Report, RestoreReport, StoredReport,
 };
@@ -53,66 +53,51 @@ fn check_job(work: &MigrateWork) -> String {
 }
 
 /// The name of the work's job in the journal. Passes to one mirror share a job; other work has one for each operation.
-fn job_id(work: &MigrateWork) -> String {
-    match work.task() {
-        Task::Create | Task::Continue => work.operation.clone(),
-        Task::Mirror { .. } => mirror_job(&work.dataset, &work.target),
-        Task::Check => check_job(work),
+pub(super) fn job_id(work: &MigrateWork) -> String {
+    if work.mirror().is_some() || matches!(work.pass, Pass::Compare(_)) {
+        mirror_job(&work.dataset, &work.target)
+    } else if work.is_maintenance() {
+        check_job(work)
+    } else {
+        work.operation.clone()
     }
 }
 
-/// Copies the options of a pass into the job that the transfer crate runs.
-fn apply_options(pass: &Pass, job: &mut CopyJob) {
-    // The pattern has no `..`, so that the compiler asks about every new field: either apply it to the job here, or
-    // list it as one that other code reads.
-    let Pass {
-        dry_run,
-        max_bytes,
-        options,
-        names_changes,
-        samples,
-        takes_all_keys,
-        copies_while_listing: _,
-        number: _,
-        awaits_consent: _,
-        assigned: _,
-        task: _,
-        keep: _,
-        undo: _,
-        follows: _,
-        reads_source: _,
-        has_fallback: _,
-        probes: _,
-        replace_limit: _,
-        replace_base: _,
-        spare_bytes: _,
-        imports_kept: _,
-        comparison: _,
-        compared_versions: _,
-        describes_buckets: _,
-        relocation: _,
-        bytes_per_second: _,
-        location: _,
-        without_lost: _,
-    } = *pass;
+/// Copies the settings of a pass into the job that the transfer crate runs.
+fn apply_settings(work: &MigrateWork, job: &mut CopyJob) {
     job.reports_failures = true;
-    job.dry_run = dry_run;
-    job.max_bytes = max_bytes;
-    job.options = options;
-    job.takes_all_keys = takes_all_keys;
-    job.names_changes = names_changes;
-    job.sampler = samples.then_some(relay::encoded_size);
+    if let Some(settings) = work.settings() {
+        job.options = settings.options;
+        job.max_bytes = settings.max_bytes;
+        job.takes_all_keys = settings.takes_all_keys;
+    }
+    if let Some(mirror) = work.mirror() {
+        job.rereads_source = mirror.reads_source;
+        job.names_changes = mirror.names_changes;
+    }
+    match work.pass {
+        Pass::Estimate { samples, .. } => {
+            job.dry_run = true;
+            job.sampler = samples.then_some(relay::encoded_size);
+        }
+        Pass::Check { reads_source, takes_all_keys, .. } => {
+            job.rereads_source = reads_source;
+            job.takes_all_keys = takes_all_keys;
+        }
+        _ => {}
+    }
 }
 
 /// Advice on what a user can do about a full target. It starts with a separator, to be appended to a message.
 fn advice_for_full_target(work: &MigrateWork) -> &'static str {
-    match work.task() {
-        Task::Create | Task::Continue => ", and cancelling it removes what was copied",
-        Task::Mirror { .. } if work.undo().is_some_and(|undo| !undo.roots.is_empty()) && work.keep().is_none() => {
+    match work.mirror() {
+        None if work.is_maintenance() => "",
+        None => ", and cancelling it removes what was copied",
+        Some(_) if work.undo().is_some_and(|undo| !undo.roots.is_empty()) && work.keep().is_none() => {
             "; a sync with --keep 0 keeps no old files, and gives up those of earlier syncs; with --delete-before it also \
              first removes the files that have left the source"
         }
-        Task::Mirror { rules, .. } => {
+        Some(Mirror { rules, .. }) => {
             let is_delete_before_useless = rules.delete_before || rules.no_delete;
             let keeps_versions = work.keep().is_some();
             match (is_delete_before_useless, keeps_versions) {
@@ -125,7 +110,6 @@ fn advice_for_full_target(work: &MigrateWork) -> &'static str {
                 (true, false) => "",
             }
         }
-        Task::Check => "",
     }
 }
 
@@ -167,7 +151,7 @@ impl CopyTasks {
     /// to the bytes after compression.
     pub(crate) async fn limited(&self, work: &MigrateWork, sources: Vec<OpenMount>) -> (Vec<OpenMount>, Arc<Limit>) {
         let link_share = self.rates.of(&work.operation).await;
-        let own_rate = work.bytes_per_second();
+        let own_rate = work.bytes_per_second;
         let rate: Rate = Arc::new(move || link_share.now().into_iter().chain(own_rate).min());
         let limit = Arc::new(Limit::new(rate.clone()));
         let apply_limit = |mut mount: OpenMount| {
@@ -181,7 +165,6 @@ impl CopyTasks {
     }
 
     /// Runs one pass of a copy: builds its job, runs the job when a concurrency permit is free, and reports the result.
-    /// If the work asks for a comparison of the sources, it does only that.
     pub(crate) async fn migrate(
         &self,
         id: &str,
@@ -191,10 +174,6 @@ impl CopyTasks {
         restored: &Restored,
         cancel: &CancellationToken,
     ) -> Result<Report, WorkError> {
-        if let Some(comparison) = work.comparison() {
-            let comparing = cancel.run_until_cancelled(self.compare_sources(work, comparison, job_id(work), secrets));
-            return Box::pin(comparing).await.ok_or(WorkError::Cancelled)?;
-        }
         // Refuse a pass that would replace too many files. The check needs only manifests, so it runs before the source
         // or the target is touched.
         Box::pin(self.check_replacements(work)).await?;
@@ -223,7 +202,7 @@ impl CopyTasks {
         let progress_receiver = progress.subscribe();
         let stop = cancel.child_token();
         let failover_sources =
-            if work.pass.as_ref().is_some_and(|pass| pass.has_fallback) { sources.clone() } else { Vec::new() };
+            if work.settings().is_some_and(|settings| settings.has_fallback) { sources.clone() } else { Vec::new() };
         let mut context = CopyContext::new(self.journal.clone(), self.core.blocks.clone(), progress, stop.clone());
         context.gate = Some(gate);
         context.restored = restored.clone();
@@ -240,7 +219,7 @@ impl CopyTasks {
                     return Some((permit, sources));
                 }
                 let (sources, limit) = self.limited(work, sources).await;
-                own_limit = work.bytes_per_second().map(|_| limit.clone());
+                own_limit = work.bytes_per_second.map(|_| limit.clone());
                 context.cluster = CopyClient::of(work, secrets, limit, &self.core.env.nodes, &self.dialler);
                 Some((permit, sources))
             });
@@ -263,7 +242,7 @@ impl CopyTasks {
         // larger quota allowance.
         let copy = Box::pin(failover::unless_unreadable(copy, &failover_sources, progress_receiver.clone(), &stop));
         let copy = await_allowance(copy, work, cancel);
-        let with_pass_number = |report| Report::Migrate(MigrateReport { pass: work.pass_number(), ..report });
+        let with_pass_number = |report| Report::Migrate(MigrateReport { pass: work.pass_number, ..report });
         let copied = match self.follow_copy(id, generation, progress_receiver.clone(), copy, with_pass_number).await? {
             Ok(copied) => copied,
             Err(predecessor) => return Box::pin(self.report_predecessor(work, secrets, *predecessor)).await,
@@ -285,9 +264,7 @@ impl CopyTasks {
     fn configure(&self, work: &MigrateWork, job: &mut CopyJob) {
         let parent = job.target.uri.rsplit_once('/').map_or("", |(parent, _)| parent);
         job.series = Some(format!("{} {parent}", work.dataset.uid));
-        if let Some(pass) = &work.pass {
-            apply_options(pass, job);
-        }
+        apply_settings(work, job);
         job.is_volume = work.target.uri.is_claim();
         job.shares_target = work.shares_target;
         job.operation.clone_from(&work.operation);
@@ -295,7 +272,6 @@ impl CopyTasks {
             MigrateVerify::Checksum => Verify::Checksum,
             MigrateVerify::ReadBack => Verify::ReadBack,
         };
-        job.rereads_source = work.reads_source();
         job.memory = Some(self.memory.bytes_per_copy());
         job.adapts = work.streams == 0;
         if work.streams > 0 {
@@ -336,26 +312,26 @@ impl CopyTasks {
             job.source_root = Some(remaining_version.map_err(|_| WorkError::Cancelled)??);
         }
         // A sync that keeps running saves its listings, so that a pass can list only the prefixes that have changed.
-        if let Some(follows) = work.pass.as_ref().and_then(|pass| pass.follows.as_ref()) {
+        if let Some(follows) = work.follows() {
             job.keeps_listings = true;
             job.changed_prefixes = follows.prefixes.clone();
         }
         let is_partial = !job.changed_prefixes.is_empty();
-        for (path, filter) in work.location().map_or(&[][..], |location| &location.filters) {
+        for (path, filter) in work.location.iter().flat_map(|location| &location.filters) {
             let path = locate::path(path).map_err(|error| WorkError::new(Reason::Invalid, &error, false))?;
             job.filters.push((path, filter.clone()));
         }
         // Prefer the umask that the work names, and then this process's own.
         let own_umask = || umask_in_status(&std::fs::read_to_string("/proc/self/status").ok()?);
-        job.umask = work.location().and_then(|location| location.umask).or_else(own_umask).unwrap_or(job.umask);
-        job.mode = match work.task() {
-            Task::Create => Mode::Create,
-            Task::Continue => Mode::Continue,
-            Task::Mirror { previous_root, rules } => Mode::Mirror {
-                previous: self.core.pulled_all(previous_root.as_slice(), is_partial).await?.pop(),
-                rules: *rules,
+        job.umask = work.location.as_ref().and_then(|location| location.umask).or_else(own_umask).unwrap_or(job.umask);
+        job.mode = match (work.mirror(), work.new_copy()) {
+            (Some(mirror), _) => Mode::Mirror {
+                previous: self.core.pulled_all(mirror.previous_root.as_slice(), is_partial).await?.pop(),
+                rules: mirror.rules,
             },
-            Task::Check => Mode::Check,
+            (_, Some(copy)) if copy.continues => Mode::Continue,
+            (_, Some(_)) => Mode::Create,
+            (None, None) => Mode::Check,
         };
         Ok(job)
     }
@@ -376,7 +352,7 @@ impl CopyTasks {
         }
         // A pass that returns no root for its listing reports no version. In that case, or if the copy is incomplete,
         // report the measured progress instead of the version's totals.
-        let has_no_version = work.pass.is_some() && copied.listed_root.is_none();
+        let has_no_version = copied.listed_root.is_none();
         if has_no_version {
             report.version = None;
         }
@@ -403,14 +379,13 @@ impl CopyTasks {
     /// Keeps what a failed pass has written, so that the next pass can continue from it. Returns whether anything was
     /// kept.
     pub(crate) fn keep_output(&self, work: &MigrateWork) -> bool {
-        match work.task() {
-            _ if work.pass.is_none() || work.is_dry_run() => false,
-            Task::Create | Task::Continue => self.journal.keep(&work.operation).unwrap_or(false),
-            Task::Mirror { previous_root, .. } => {
-                let previous = previous_root.as_ref().and_then(|root| root.parse().ok());
+        match &work.pass {
+            Pass::Copy(_) => self.journal.keep(&work.operation).unwrap_or(false),
+            Pass::Mirror(mirror) => {
+                let previous = mirror.previous_root.as_ref().and_then(|root| root.parse().ok());
                 self.journal.has_written_since(&job_id(work), previous).unwrap_or(true)
             }
-            Task::Check => false,
+            _ => false,
         }
     }
 
@@ -508,7 +483,7 @@ impl CopyTasks {
         let keeps_copy = false;
         self.release(work, secrets, keeps_copy).await?;
         let discarded = MigrateReport::unfinished(MigratePhase::Discarded, kinds::Progress::default(), None);
-        Ok(MigrateReport { pass: work.pass_number(), kept: self.keep_output(work), ..discarded })
+        Ok(MigrateReport { pass: work.pass_number, kept: self.keep_output(work), ..discarded })
     }
 
     /// Cleans up after a migration or a restore that has been unassigned.
@@ -516,7 +491,7 @@ impl CopyTasks {
         let last_report = self.core.ledger.last_report(id);
         // Ask the journal as well as the last report: the hub may have acted on a `Done` report that a later generation
         // has since replaced with a progress report.
-        let is_done = |copy: &MigrateReport| copy.phase == MigratePhase::Done && copy.pass == work.pass_number();
+        let is_done = |copy: &MigrateReport| copy.phase == MigratePhase::Done && copy.pass == work.pass_number;
         let keeps_copy = last_report.as_ref().and_then(copy_of).is_some_and(is_done)
             || (!work.cancel && (self.journal.is_done(&work.operation)? || self.journal.is_kept(&work.operation)?));
         // A copy that is finished or kept belongs to the dataset now, so the hub decides when to remove it. Its journal
@@ -534,7 +509,9 @@ impl CopyTasks {
         let job = job_id(work);
         // A pass that continues an earlier copy removes it only if the operation was cancelled. Otherwise the hub,
         // which already has a record of that copy, decides whether to remove it.
-        let discards = !keeps_copy && (*work.task() == Task::Create || (*work.task() == Task::Continue && work.cancel));
+        let is_own_copy =
+            work.pass == Pass::Restore || work.new_copy().is_some_and(|copy| !copy.continues || work.cancel);
+        let discards = is_own_copy && !keeps_copy;
         if work.target.uri.is_claim() {
             self.abort_claim_uploads(work, &job).await;
             self.release_claim(work).await?;
@@ -573,11 +550,10 @@ impl CopyTasks {
                 permit.release().await
             };
             Box::pin(discard_and_release).await
+        } else if work.mirror().is_some() || work.is_maintenance() || matches!(work.pass, Pass::Compare(_)) {
+            abort_uploads(job, &*target.open_in_place()?, journal).await
         } else {
-            match work.task() {
-                Task::Create | Task::Continue => abort_uploads(job, &*target.open_target()?, journal).await,
-                Task::Mirror { .. } | Task::Check => abort_uploads(job, &*target.open_in_place()?, journal).await,
-            }
+            abort_uploads(job, &*target.open_target()?, journal).await
         };
         cleanup_result.map_err(|error| self.copy_error(work, error))
     }

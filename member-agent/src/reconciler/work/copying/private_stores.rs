@@ -1,7 +1,7 @@
 //! Probes the stores of other clusters before a pass, so that the hub can route around one that this agent cannot reach.
 
 use fluvial_model::causes::chain;
-use fluvial_model::protocol::desired::{MigrateWork, Task};
+use fluvial_model::protocol::desired::MigrateWork;
 use fluvial_model::protocol::report::Problem;
 use fluvial_model::reason::Reason;
 use fluvial_transfer::backend::Reader;
@@ -33,22 +33,25 @@ impl CopyTasks {
     /// Probes the source or the target if the hub does not know whether this cluster reaches it. A pass that has
     /// already begun is not probed: it has reached both, and waits for any outage to end.
     pub(crate) async fn probe_ends(&self, id: &str, work: &MigrateWork, secrets: &Secrets) -> Result<(), WorkError> {
-        let Some(pass) = work.pass.as_ref().filter(|pass| !pass.probes.is_empty()) else { return Ok(()) };
+        if work.probes.is_empty() {
+            return Ok(());
+        }
         let last_report = self.core.ledger.last_report(id);
         let has_listed = last_report
             .as_ref()
             .and_then(copy_of)
-            .is_some_and(|report| report.pass == pass.number && report.progress.files_total > 0);
-        if has_listed || (pass.task == Task::Create && self.journal.has_started(&work.operation)?) {
+            .is_some_and(|report| report.pass == work.pass_number && report.progress.files_total > 0);
+        let creates_copy = work.new_copy().is_some_and(|copy| !copy.continues);
+        if has_listed || (creates_copy && self.journal.has_started(&work.operation)?) {
             return Ok(());
         }
-        if pass.probes.source {
+        if work.probes.source {
             let (_, sources) = self.sources(work, secrets)?;
             for source in sources {
                 probe(&*source.backend, Reason::SourceNotReached).await?;
             }
         }
-        if pass.probes.target {
+        if work.probes.target {
             let target = locate::location(&work.target, secrets, &self.core.env.transfer)?;
             probe(&*target.open_reader()?, Reason::TargetNotReached).await?;
         }

@@ -9,7 +9,7 @@ use std::ops::ControlFlow;
 
 use fluvial_model::display::human_bytes;
 use fluvial_model::manifest::{Aspect, Change, Difference, Entry, ReadError, RelativePath, Root, diff, lookup};
-use fluvial_model::protocol::desired::{MigrateWork, Task};
+use fluvial_model::protocol::desired::{MigrateWork, Mirror};
 use fluvial_model::protocol::report::Problem;
 use fluvial_model::reason::Reason;
 use fluvial_transfer::BlockStore;
@@ -155,11 +155,13 @@ impl CopyTasks {
     /// Fails if a pass to a mirror would replace or remove more files than its limit, or more bytes than the Storage
     /// has room to keep. It compares only manifests.
     pub(crate) async fn check_replacements(&self, work: &MigrateWork) -> Result<(), WorkError> {
-        let (Task::Mirror { previous_root, .. }, Some(pass)) = (work.task(), &work.pass) else { return Ok(()) };
-        let Some((expected_root, max_files)) = pass.replace_limit.clone() else { return Ok(()) };
-        let base_root = pass.replace_base.as_ref().or(previous_root.as_ref());
+        let Some(Mirror { replace_limit: Some(limit), previous_root, spare_bytes, .. }) = work.mirror() else {
+            return Ok(());
+        };
+        let max_files = limit.max_files;
+        let base_root = limit.base_root.as_ref().or(previous_root.as_ref());
         let roots =
-            (self.core.pulled(base_root.map(String::as_str)).await?, self.core.pulled(Some(&expected_root)).await?);
+            (self.core.pulled(base_root.map(String::as_str)).await?, self.core.pulled(Some(&limit.source_root)).await?);
         let (Some(before), Some(after)) = roots else { return Ok(()) };
         let blocks = self.core.blocks.clone();
         let loss_result = fluvial_runtime::spawn_blocking(move || loss(before, after, max_files, &blocks)).await;
@@ -173,7 +175,7 @@ impl CopyTasks {
                     "{files} files have changed at the source or left it, which is more than the {max_files} allowed"
                 ),
             )
-        } else if let Some(spare_bytes) = pass.spare_bytes
+        } else if let Some(spare_bytes) = *spare_bytes
             && bytes > spare_bytes
             && work.keep().is_some()
         {

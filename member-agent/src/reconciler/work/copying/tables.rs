@@ -15,7 +15,7 @@ use fluvial_model::kinds::Progress;
 use fluvial_model::kinds::datamigrate::RelocatedTable;
 use fluvial_model::manifest::{Entry, File, RelativePath};
 use fluvial_model::place::is_within;
-use fluvial_model::protocol::desired::{Endpoint, MigrateWork, Relocation};
+use fluvial_model::protocol::desired::{Endpoint, MigrateWork, Pass, TableCheck};
 use fluvial_model::protocol::report::{MigratePhase, MigrateReport, PassResult, Report};
 use fluvial_model::reason::Reason;
 use fluvial_transfer::TransferError;
@@ -262,9 +262,30 @@ fn for_status(mut tables: Vec<RelocatedTable>) -> Vec<RelocatedTable> {
     tables
 }
 
+fn table_check(work: &MigrateWork) -> Option<&TableCheck> {
+    work.mirror()?.table_check.as_ref()
+}
+
 impl CopyTasks {
-    /// Runs `pass` and then checks whether its tables can be relocated, if the work asks for that. If the work is to
-    /// write the relocated metadata, that is done instead of the pass.
+    /// Writes the tables' relocated metadata, and adds a row for each table to the file report with the root `report`.
+    pub(crate) async fn relocate_tables(
+        &self,
+        work: &MigrateWork,
+        report: Option<&str>,
+        secrets: &Secrets,
+        cancel: &CancellationToken,
+    ) -> Result<Report, WorkError> {
+        let foreign_paths: &[String] = &[];
+        let Findings { tables, .. } = self.process_tables(work, foreign_paths, secrets, cancel).await?;
+        let files = self.extend_report(report, &tables).await?;
+        Ok(Report::Migrate(MigrateReport {
+            pass: work.pass_number,
+            result: Some(Box::new(PassResult { files, tables: Some(for_status(tables)), ..PassResult::default() })),
+            ..MigrateReport::unfinished(MigratePhase::Done, Progress::default(), None)
+        }))
+    }
+
+    /// Runs `pass` and then checks its tables, if the work asks for that.
     pub(crate) async fn with_tables(
         &self,
         pass: impl Future<Output = Result<Report, WorkError>>,
@@ -272,31 +293,17 @@ impl CopyTasks {
         secrets: &Secrets,
         cancel: &CancellationToken,
     ) -> Result<Report, WorkError> {
-        let last_checked_root = match work.relocation() {
+        let last_checked_root = match table_check(work) {
             None => return pass.await,
-            Some(Relocation::Warn) => None,
-            Some(Relocation::Check { checked }) => checked.as_ref(),
-            Some(Relocation::Write { report }) => {
-                let foreign_paths: &[String] = &[];
-                let Findings { tables, .. } = self.process_tables(work, foreign_paths, secrets, cancel).await?;
-                let files = self.extend_report(report.as_deref(), &tables).await?;
-                return Ok(Report::Migrate(MigrateReport {
-                    pass: work.pass_number(),
-                    result: Some(Box::new(PassResult {
-                        files,
-                        tables: Some(for_status(tables)),
-                        ..PassResult::default()
-                    })),
-                    ..MigrateReport::unfinished(MigratePhase::Done, Progress::default(), None)
-                }));
-            }
+            Some(TableCheck::Warn) => None,
+            Some(TableCheck::Relocatable { checked }) => checked.as_ref(),
         };
         let mut report = pass.await?;
         // Check after a dry run, and after a finished pass whose version has not been checked yet.
         if let Report::Migrate(MigrateReport { phase, version, result: Some(result), .. }) = &mut report
             && (work.is_dry_run()
                 || (*phase == MigratePhase::Done && version.as_ref().map(|version| &version.root) != last_checked_root))
-            && (result.has_metadata || !work.only_warns_of_tables())
+            && (result.has_metadata || table_check(work) != Some(&TableCheck::Warn))
         {
             let Findings { tables, warnings, names_old_place } =
                 self.process_tables(work, &result.foreign, secrets, cancel).await?;
@@ -317,6 +324,7 @@ impl CopyTasks {
         cancel: &CancellationToken,
     ) -> Result<Findings, WorkError> {
         let target = locate::location(&work.target, secrets, &self.core.env.transfer)?.open_in_place()?;
+        let is_relocation = matches!(work.pass, Pass::Relocate { .. });
         // Read the mirror only if the work updates it. A dry run has no mirror yet, and after the switch the mirror is
         // the work's source.
         let mounts = if work.updates_mirror() {
@@ -340,7 +348,7 @@ impl CopyTasks {
         };
         let Metadata { mut logs, others, unlisted } =
             fluvial_runtime::spawn_blocking(find_metadata).await.map_err(crash_error)??;
-        logs.retain(|table| !(table.is_iceberg && work.only_warns_of_tables()));
+        logs.retain(|table| !(table.is_iceberg && table_check(work) == Some(&TableCheck::Warn)));
         // Dropping a future does not stop its thread. So the guard cancels the remaining threads when this function
         // returns, as it does at the first failure.
         let cancel = cancel.child_token();
@@ -349,7 +357,7 @@ impl CopyTasks {
         let tree = || Tree {
             listing: listing.clone(),
             mounts: mounts.clone(),
-            target: work.writes_tables().then(|| target.clone()),
+            target: is_relocation.then(|| target.clone()),
             runtime: Handle::current(),
             cancel: cancel.clone(),
             interruption: RefCell::default(),
@@ -365,9 +373,7 @@ impl CopyTasks {
         let mut warnings = Vec::new();
         let mut names_old_place = Vec::new();
         // Other metadata is not rewritten, so find the files that still name the dataset's old location.
-        if !work.writes_tables()
-            && let Some(old_spellings) = old_place::spellings(work)
-        {
+        if !is_relocation && let Some(old_spellings) = old_place::spellings(work) {
             let search =
                 cancel.run_until_cancelled(Box::pin(old_place::search(&old_spellings, &mounts, others, unlisted)));
             let searched = search.await.ok_or(WorkError::Cancelled)??;

@@ -14,7 +14,7 @@ use bytes::Bytes;
 use fluvial_model::backoff::Backoff;
 use fluvial_model::locations::probed::Checks;
 use fluvial_model::poison::Locked as _;
-use fluvial_model::protocol::desired::Work;
+use fluvial_model::protocol::desired::{Pass, Work};
 use fluvial_model::protocol::inspection::Inspection;
 use fluvial_model::protocol::report::{Problem, Report};
 use fluvial_model::reason::Reason;
@@ -165,7 +165,7 @@ impl Inspections {
         match work {
             Work::Scan(scan) => Box::pin(scans.scan(None, scan, secrets, stop)).await,
             Work::Serve(serve) => Box::pin(copies.serve(ID, 0, serve, secrets)).await,
-            Work::Migrate(pass) if pass.is_dry_run() && !pass.target.uri.is_claim() => {
+            Work::Migrate(pass) if matches!(pass.pass, Pass::Estimate { .. }) && !pass.target.uri.is_claim() => {
                 Box::pin(copies.probe_ends(ID, pass, secrets)).await?;
                 let mut report = Box::pin(copies.migrate_with_restores(ID, 0, pass, secrets, stop)).await?;
                 Box::pin(copies.note_empty_sources(&mut report, pass, secrets)).await;

@@ -4,7 +4,6 @@ use fluvial_model::kinds::dataset::history::KnownDigests;
 use fluvial_model::protocol::desired::{Endpoint, ScanWork};
 use fluvial_model::protocol::report::{Problem, Report, ScanReport, Version};
 use fluvial_model::reason::Reason;
-use fluvial_model::transfer::LARGE_LISTING;
 use fluvial_transfer::records::listing::OpenMount;
 use fluvial_transfer::scan::{Copied, Digests, Scanned, scan_or_list};
 use fluvial_transfer::{Access, ScanHistory, TransferError};
@@ -48,8 +47,7 @@ impl ScanTasks {
         }
         let (scanned, top_mode) = {
             let _permit = self.core.scan_permits.take(&work.dataset.namespace).await;
-            let stops_after = work.leaves_objects.then(|| work.stops_after.unwrap_or(LARGE_LISTING));
-            let scan = scan_or_list(&mounts, &self.core.blocks, history, stops_after, cancel.clone());
+            let scan = scan_or_list(&mounts, &self.core.blocks, history, work.stops_after, cancel.clone());
             // The top directory's mode is read concurrently. An error from that is held back until the scan has ended,
             // because the scan's error explains more.
             let scan_and_top_mode = async {

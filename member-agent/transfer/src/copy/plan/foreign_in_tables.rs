@@ -47,9 +47,6 @@ fn is_own_record(path: &str) -> bool {
 pub(crate) struct ForeignInTables<'a> {
     pass: &'a Pass,
     rules: MirrorRules,
-    /// Whether the target is a Kubernetes volume from which all foreign entries are removed, as hubs of earlier
-    /// releases request.
-    clears_volume: bool,
     tables: &'a Tables,
     /// The sources that have include or exclude patterns. A file that the patterns leave out may exist at the source
     /// although it is not listed.
@@ -76,12 +73,7 @@ impl<'a> ForeignInTables<'a> {
         let rules = rules.unwrap_or_default();
         let is_relocated = HashMap::new();
         let commits = BTreeMap::new();
-        // An empty source does not clear the volume, unless the rules allow that.
-        let clears_volume = pass.job.is_volume
-            && rules.delete_foreign
-            && !rules.is_exact
-            && (rules.allow_empty || pass.listing.sums()?.files > 0);
-        Ok(Self { pass, rules, clears_volume, tables, filters, is_relocated, commits })
+        Ok(Self { pass, rules, tables, filters, is_relocated, commits })
     }
 
     /// Whether an entry of the target is one of Fluvial's own records, or may exist at the source although a filter
@@ -170,9 +162,6 @@ impl<'a> ForeignInTables<'a> {
     pub(crate) fn add(&mut self, target_row: &Listed, changes: &mut Changes) -> Result<Fate, TransferError> {
         let path = &target_row.path;
         let is_file = !target_row.entry.is_directory();
-        if self.clears_volume {
-            return self.remove(target_row, false, changes).map(|()| Fate::Removed);
-        }
         let Some(table) = self.tables.around(path).next().cloned() else { return Ok(Fate::OutsideTables) };
         if self.is_left_out(target_row) {
             return Ok(Fate::OutsideTables);

@@ -95,7 +95,6 @@ pub(crate) fn plan(inputs: &Inputs<'_>, next: &mut Plan) {
         current_root: if has_digests { next.status.root.clone() } else { None },
         known_digests: digests_at_sources(&next.status).map(|known| (known, next.status.observed_generation)),
         changes,
-        leaves_objects,
         stops_after: leaves_objects.then_some(FIRST_PAGE),
         folders: FolderCheck::default(),
     };

@@ -6,7 +6,6 @@ use super::super::routes::cheapest;
 use super::super::start::{self, Request};
 use crate::kinds::datamigrate::{MigratePlan, TargetStatus};
 use crate::kinds::{CopyState, DataMigrateStatus, Dataset, DatasetCopy, OperationPhase, Storage};
-use crate::protocol::desired::Task;
 use crate::routing::pricing::{Prices, Rate};
 use crate::routing::{route, sites};
 use crate::transfer::{Changes, Payload, Traffic};
@@ -110,13 +109,7 @@ pub(super) fn plan_onward(
     let spec = &state.inputs.operation.spec;
     let storage = storages.get(&target.storage)?;
     let (route, _) = cheapest::onward(state, prices, storages.get(target.after.as_ref()?)?, storage)?;
-    let request = Request {
-        dataset,
-        target: storage,
-        uri: sites::endpoint_of(storage)?.uri,
-        task: Task::Create,
-        verify: spec.verify,
-    };
+    let request = Request { dataset, target: storage, uri: sites::endpoint_of(storage)?.uri, verify: spec.verify };
     let mut plan = start::plan(&request, &route);
 
     // A target that has the same version as the head needs the same changes. Otherwise assume that all files are
@@ -140,7 +133,8 @@ pub(super) fn plan_onward(
     } else {
         Payload::of_totals(plan.bytes, plan.files)
     };
-    let traffic = start::expected_traffic(prices, &request, &route, payload, spec.mode.makes_new_copy(), &mut plan);
+    let allows_server_side = spec.mode.makes_new_copy() && start::has_all_digests(&route);
+    let traffic = start::expected_traffic(prices, &request, &route, payload, allows_server_side, &mut plan);
     prices.fill(
         &mut plan,
         &route,

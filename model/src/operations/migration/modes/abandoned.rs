@@ -12,7 +12,7 @@ use crate::datasets::dataset_controller::rescan;
 use crate::kinds::dataset::Cutover;
 use crate::kinds::{Dataset, DatasetCopy, OperationPhase};
 use crate::operations::migration::context::{Next, State};
-use crate::protocol::desired::MigrateWork;
+use crate::protocol::desired::{Comparison, MigrateWork, Pass};
 use crate::protocol::report::{MigrateReport, PassResult};
 use crate::reason::Reason;
 use crate::transfer::Changes;
@@ -56,13 +56,8 @@ pub(crate) fn count(state: &mut State<'_>, dataset: &Dataset, cutover: &Cutover)
         return Err(state.wait(why));
     }
     state.status.root.clone_from(&state.dataset_status.root);
-    let mut next = old_sources::begin(state, dataset);
-    if let Next::Assign(_, work) = &mut next
-        && let Some(pass) = &mut work.pass
-    {
-        pass.compared_versions = roots(state, cutover);
-    }
-    Err(next)
+    let versions = roots(state, cutover);
+    Err(old_sources::begin(state, dataset, versions))
 }
 
 /// Decides whether the undo of a cutover may go on, after a pass has found the old sources usable. Refuses if the new
@@ -124,7 +119,7 @@ fn uncounted(state: &State<'_>, source: &str) -> Option<String> {
 /// Describes the changes since the cutover that the old sources lack, and records them in the operation's status.
 /// Returns `None` if there are none, or if the pass compared no versions.
 fn describe(state: &mut State<'_>, cutover: &Cutover, work: &MigrateWork, result: &PassResult) -> Option<String> {
-    work.pass.as_ref()?.compared_versions.as_ref()?;
+    let Pass::Compare(Comparison { versions: Some(_), .. }) = work.pass else { return None };
     let current_version = state.dataset_status.current_version()?.clone();
     let is_synced_back = |copy: &DatasetCopy| {
         matches!(&work.sources[..], [only_source] if only_source.place(&copy.cluster) == copy.place())
@@ -147,7 +142,7 @@ fn describe(state: &mut State<'_>, cutover: &Cutover, work: &MigrateWork, result
             Some(format!("{added} added, {changed} changed, {removed} removed"))
         }
         Some(_) if !has_rewrites => None,
-        // The agent is of an earlier release, or the manifests cannot show the change.
+        // A manifest is gone, or the manifests cannot show the change.
         _ => Some(format!(
             "they have led to version {}, which has {} files",
             current_version.number, current_version.files

@@ -12,7 +12,7 @@ use crate::operations::migration::routes::outage::name;
 use crate::operations::migration::routes::{cheapest, private_stores};
 use crate::operations::migration::start::{self, Request};
 use crate::operations::migration::{location, preconditions};
-use crate::protocol::desired::{Keep, MigrateWork, Task};
+use crate::protocol::desired::{Keep, MigrateWork, Pass};
 use crate::protocol::report::MigrateReport;
 use crate::reason::Reason;
 use crate::routing::route::{self, Route, Source};
@@ -269,7 +269,7 @@ pub(crate) fn check(
     };
 
     // Price the pass, and refuse it if it exceeds `maxCost`.
-    let request = Request { dataset, target, uri, task: Task::Check, verify };
+    let request = Request { dataset, target, uri, verify };
     let damaged_files = checked_copy.report.as_ref().map_or(0, |report| report.failed);
     let prices = cheapest::prices(state, dataset, verify);
     let mut plan = start::plan(&request, &route);
@@ -289,12 +289,16 @@ pub(crate) fn check(
     }
 
     // Assign the pass. A plain verification also checks the earlier versions that the copy keeps.
-    let mut work = MigrateWork { root: Some(dataset_copy.root.clone()), ..start::work(state, &request, &route) };
-    let checks_kept_versions =
-        inputs.operation.spec.mode == MigrateMode::Verify && work.sources.is_empty() && !dataset_copy.kept.is_empty();
-    if checks_kept_versions && let Some(pass) = &mut work.pass {
-        pass.keep = kept::area(dataset_copy, target).map(|area| Keep { area, roots: dataset_copy.kept.clone() });
-    }
+    let checks_kept_versions = inputs.operation.spec.mode == MigrateMode::Verify
+        && route.source.endpoints.is_empty()
+        && !dataset_copy.kept.is_empty();
+    let area = kept::area(dataset_copy, target).filter(|_| checks_kept_versions);
+    let pass = Pass::Check {
+        keep: area.map(|area| Keep { area, roots: dataset_copy.kept.clone() }),
+        reads_source: start::reads_source(state),
+        takes_all_keys: start::takes_all_keys(state, &route),
+    };
+    let work = MigrateWork { root: Some(dataset_copy.root.clone()), ..start::work(state, &request, &route, pass) };
     Err(start::assign(state, &route, work))
 }
 

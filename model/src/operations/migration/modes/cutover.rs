@@ -24,7 +24,7 @@ use crate::operations::migration::context::{Next, State};
 use crate::operations::migration::{accounts, buckets, follow, location, protection, readers, rules};
 use crate::own_names::RAW_KEYS;
 use crate::place::is_within;
-use crate::protocol::desired::{MigrateWork, Task};
+use crate::protocol::desired::MigrateWork;
 use crate::protocol::report::{MigrateReport, PassResult};
 use crate::reason::Reason;
 use crate::source_filter::literal_pattern;
@@ -181,7 +181,7 @@ pub(crate) fn release_writers(state: &mut State<'_>) {
 /// Whether Fluvial's writers were paused from the start of a pass until now, or there were none to pause.
 fn was_held(state: &State<'_>, work: &MigrateWork) -> bool {
     let since = own_hold(state).and_then(|hold| hold.confirmed_time);
-    since.zip(work.pass.as_ref()).is_some_and(|(since, pass)| since <= pass.assigned)
+    since.is_some_and(|since| since <= work.assigned)
         || state.inputs.dataset.is_some_and(|dataset| !hold::is_needed(dataset, state.inputs.mounts))
 }
 
@@ -193,7 +193,7 @@ pub(crate) fn passed(state: &mut State<'_>, work: &MigrateWork, report: &Migrate
 
     // The ends are proved equal if a pass after the first changed nothing, the copy has the current version, and no
     // file vanished meanwhile.
-    let is_unchanged = matches!(work.task(), Task::Mirror { previous_root, .. } if *previous_root == state.status.root)
+    let is_unchanged = work.mirror().is_some_and(|mirror| mirror.previous_root == state.status.root)
         && result.changes.is_empty()
         && state.status.passes.deadline.is_some();
     let is_equal =

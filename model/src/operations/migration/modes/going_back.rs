@@ -11,8 +11,7 @@ use crate::operations::chosen_version;
 use crate::operations::migration::context::{Next, State};
 use crate::operations::migration::protection;
 use crate::operations::migration::routes::cheapest;
-use crate::operations::migration::start::{self, Request};
-use crate::protocol::desired::Task;
+use crate::operations::migration::start::{self, Request, Task};
 use crate::reason::Reason;
 use crate::transfer::{MirrorRules, UNLIMITED};
 use crate::uri::Uri;
@@ -57,7 +56,7 @@ pub(crate) fn begin(
     let task = Task::Mirror { previous_root: Some(dataset_copy.root.clone()).filter(|root| !root.is_empty()), rules };
     let verify =
         if dataset_copy.state == CopyState::Damaged { MigrateVerify::ReadBack } else { MigrateVerify::Checksum };
-    let mut next = start::copy(state, &Request { dataset, target, uri, task, verify }, &sources);
+    let mut next = start::copy(state, &Request { dataset, target, uri, verify }, &task, &sources);
     if let Next::Assign(_, work) = &mut next
         && !work.is_dry_run()
     {

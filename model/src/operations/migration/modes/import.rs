@@ -8,7 +8,7 @@ use crate::operations::migration::context::{Next, State, failure};
 use crate::operations::migration::routes::cheapest;
 use crate::operations::migration::start::{self, Request};
 use crate::operations::migration::{location, preconditions};
-use crate::protocol::desired::{Keep, MigrateWork, Task};
+use crate::protocol::desired::{Keep, MigrateWork, Pass};
 use crate::protocol::report::MigrateReport;
 use crate::reason::Reason;
 use crate::routing::reads;
@@ -68,16 +68,13 @@ pub(crate) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
         }
         Err(no_route) => return state.fail(Reason::NoRoute, &no_route.reasons.join("; ")),
     };
-    let request = Request { dataset, target, uri, task: Task::Check, verify: MigrateVerify::Checksum };
+    let request = Request { dataset, target, uri, verify: MigrateVerify::Checksum };
     let mut plan = start::plan(&request, &route);
     let payload = Payload::of_totals(bytes.min(version.bytes), 1);
     prices.fill(&mut plan, &route, target, &prices.through_agent(&route, payload, payload), 1);
     let charge = budget::cost_of(state.status.plan.insert(plan));
-    let mut work = MigrateWork { root: Some(copy.root.clone()), ..start::work(state, &request, &route) };
-    if let Some(pass) = &mut work.pass {
-        pass.keep = Some(Keep { area: kept_area, roots: vec![version.root.clone()] });
-        pass.imports_kept = true;
-    }
+    let pass = Pass::Import(Keep { area: kept_area, roots: vec![version.root.clone()] });
+    let work = MigrateWork { root: Some(copy.root.clone()), ..start::work(state, &request, &route, pass) };
     if let Some(copy) = state.home_of(&work) {
         kept::add(&mut copy.keeping.written_for, &version.root);
     }

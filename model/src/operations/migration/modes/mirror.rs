@@ -11,11 +11,11 @@ use crate::kinds::{CopyState, Dataset, MigrateMode, MigrateVerify, OperationPhas
 use crate::operations::migration::context::{Next, State, failure};
 use crate::operations::migration::routes::cheapest;
 use crate::operations::migration::running::interrupt_mirror;
-use crate::operations::migration::start::{self, Request};
+use crate::operations::migration::start::{self, Request, Task};
 use crate::operations::migration::{
     accounts, buckets, follow, location, location_sync, preconditions, protection, rules, selection, space, undo,
 };
-use crate::protocol::desired::{Endpoint, MigrateWork, Task};
+use crate::protocol::desired::{Endpoint, MigrateWork};
 use crate::protocol::report::{MigratePhase, MigrateReport};
 use crate::reason::Reason;
 use crate::routing::route::{self, Source};
@@ -110,7 +110,7 @@ pub(crate) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
     let previous_root =
         dataset_copy.as_ref().map(|dataset_copy| dataset_copy.root.clone()).filter(|root| !root.is_empty());
     let task = Task::Mirror { previous_root, rules: rules::of(state, undo::has_place(state, &uri.to_string())) };
-    let mut next = start::copy(state, &Request { dataset, target, uri, task, verify }, &sources);
+    let mut next = start::copy(state, &Request { dataset, target, uri, verify }, &task, &sources);
     if let Next::Assign(_, work) = &mut next
         && !work.is_dry_run()
     {
@@ -420,9 +420,8 @@ fn record_result(
 /// Returns the failure reason and message for a sync pass that has not brought its target up to date.
 pub(crate) fn why_incomplete(work: &MigrateWork, report: &MigrateReport) -> (Reason, String) {
     let result = report.result.as_deref().cloned().unwrap_or_default();
-    let pass_rules = if let Task::Mirror { rules, .. } = work.task() { *rules } else { MirrorRules::default() };
+    let pass_rules = work.mirror().map_or_else(MirrorRules::default, |mirror| mirror.rules);
     let stopped = |effect: &str| {
-        // If no rule explains the stop, it was the limit on deletions, which is the only rule that older agents know.
         let refusal = pass_rules.refusal(&result.changes).unwrap_or(Refusal::TooManyDeletions);
         let (reason, why) = rules::explain(refusal, &pass_rules, &result.changes);
         (reason, format!("{effect}: {why}"))

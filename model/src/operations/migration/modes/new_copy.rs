@@ -10,9 +10,9 @@ use crate::kinds::copyrule::FOR_RULE;
 use crate::kinds::datamigrate::{CheckResult, MigratePlan};
 use crate::kinds::{CopyState, Dataset, DatasetCopy, MigrateMode, MigrateVerify, OperationPhase, Progress};
 use crate::operations::migration::context::{Next, State, failure};
-use crate::operations::migration::start::{self, Request};
+use crate::operations::migration::start::{self, Request, Task};
 use crate::operations::migration::{accounts, external, location, preconditions};
-use crate::protocol::desired::{MigrateWork, Task};
+use crate::protocol::desired::MigrateWork;
 use crate::protocol::report::{MigratePhase, MigrateReport};
 use crate::reason::Reason;
 use crate::routing::route;
@@ -79,7 +79,7 @@ pub(crate) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
     {
         return next;
     }
-    let task = if continued_copy.is_some() { Task::Continue } else { Task::Create };
+    let task = Task::NewCopy { continues: continued_copy.is_some() };
 
     // Choose what to read, and assign the pass.
     let mut sources = match (external_source, &state.chosen) {
@@ -90,7 +90,7 @@ pub(crate) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
     if state.dataset_status.is_scanned() {
         route::prefer_objects(&mut sources, &uri);
     }
-    start::copy(state, &Request { dataset, target, uri, task, verify: spec.verify }, &sources)
+    start::copy(state, &Request { dataset, target, uri, verify: spec.verify }, &task, &sources)
 }
 
 /// Why a user's migration may not take a copy for the current version: the scan that was to confirm it has failed.
@@ -127,33 +127,28 @@ fn already_there(state: &mut State<'_>, dataset: &Dataset, dataset_copy: &Datase
         return state.finish(OperationPhase::Complete, Reason::DryRun, &message);
     }
 
-    // Check the copy and repair it, unless its agent is too old for a check by listing.
+    // Check the copy and repair it.
     let replaces_others = state.dataset_status.homes.iter().any(|old_copy| {
         is_replaced(state, dataset, old_copy, dataset_copy) && !has_shrunk(state, old_copy, dataset_copy)
     });
     let verify =
         if replaces_others || dataset_copy.state == CopyState::Damaged { MigrateVerify::ReadBack } else { spec.verify };
-    if verify == MigrateVerify::Checksum && !start::knows_passes(state, &dataset_copy.cluster) {
-        message +=
-            &format!("; its files were not looked at, for which the agent of {} is too old", dataset_copy.cluster);
-    } else {
-        let repair = true;
-        let checked_copy = match check::check(state, dataset, dataset_copy, verify, repair) {
-            Ok(checked_copy) => checked_copy,
-            Err(next) => return next,
-        };
-        if checked_copy.result != CheckResult::Intact {
-            return state.fail(
-                checked_copy.result.reason(),
-                &format!("{}; nothing was removed", check::describe(state, &checked_copy)),
-            );
-        }
-        message += &match (checked_copy.repaired, verify) {
-            (0, MigrateVerify::Checksum) => "; all its files are listed there".to_owned(),
-            (0, MigrateVerify::ReadBack) => "; all its files were read and verified".to_owned(),
-            (repaired, _) => format!("; {repaired} damaged or missing of its files repaired"),
-        };
+    let repair = true;
+    let checked_copy = match check::check(state, dataset, dataset_copy, verify, repair) {
+        Ok(checked_copy) => checked_copy,
+        Err(next) => return next,
+    };
+    if checked_copy.result != CheckResult::Intact {
+        return state.fail(
+            checked_copy.result.reason(),
+            &format!("{}; nothing was removed", check::describe(state, &checked_copy)),
+        );
     }
+    message += &match (checked_copy.repaired, verify) {
+        (0, MigrateVerify::Checksum) => "; all its files are listed there".to_owned(),
+        (0, MigrateVerify::ReadBack) => "; all its files were read and verified".to_owned(),
+        (repaired, _) => format!("; {repaired} damaged or missing of its files repaired"),
+    };
     state.status.root = Some(dataset_copy.root.clone());
     message += &state.remarks(is_from_copy);
     let is_superseded = false;

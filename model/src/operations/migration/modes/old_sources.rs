@@ -9,8 +9,7 @@ use crate::kinds::dataset::{Cutover, LeftOutEntries, OldSources};
 use crate::kinds::{Dataset, DatasetStatus, MigrateAction, MigrateVerify, OperationPhase, Storage, StorageSpec};
 use crate::operations::migration::context::{Next, State, failure};
 use crate::operations::migration::start::{self, Request};
-use crate::protocol::desired::{Comparison, Endpoint, Task};
-use crate::protocol::features;
+use crate::protocol::desired::{Comparison, Endpoint, Pass};
 use crate::protocol::report::{MigrateReport, PassResult};
 use crate::reason::Reason;
 use crate::routing::route::{self, Route};
@@ -31,9 +30,9 @@ fn names(dataset: &Dataset) -> String {
     dataset.spec.mounts.iter().map(|mount| redacted(&mount.mount_point).to_string()).collect::<Vec<_>>().join(", ")
 }
 
-/// Assigns a dry-run pass that lists the sources which the dataset read before its cutover, for an undo or a
-/// verification.
-pub(crate) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
+/// Assigns a pass that lists the sources which the dataset read before its cutover, for an undo or a verification. It
+/// also counts the changes between two `versions`, if they are given.
+pub(crate) fn begin(state: &mut State<'_>, dataset: &Dataset, versions: Option<[String; 2]>) -> Next {
     let inputs = state.inputs;
     let Some((cutover, mirror)) = dataset.cutover().zip(route::mount_endpoints(dataset).pop()) else {
         return state
@@ -72,25 +71,16 @@ pub(crate) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
     if is_verification && old_sources.root.is_empty() {
         return state.fail(Reason::NotChecked, "the record of what was cut over was deleted with its Storage");
     }
-    // For an undo, an agent that is too old to compare sources counts the files in an ordinary dry run instead.
-    let compares_sources = is_verification
-        || inputs
-            .clusters
-            .get(&executor)
-            .is_some_and(|cluster| features::supports(cluster, features::SOURCE_COMPARISON));
 
     // Build the pass. It never opens its target, so the Storage is a placeholder.
-    let task = Task::Mirror { previous_root: None, rules: MirrorRules::default() };
     let target = &Storage::new("", "", StorageSpec::default());
     let uri = mirror.uri.clone();
-    let request = Request { dataset, target, uri, task, verify: MigrateVerify::Checksum };
+    let request = Request { dataset, target, uri, verify: MigrateVerify::Checksum };
     let route = Route { name: "check", executor, source, relay: None, reasons: Vec::new() };
-    let mut work = start::work(state, &request, &route);
+    let root = is_verification.then_some(old_sources.root);
+    let pass = Pass::Compare(Comparison { root, versions, reads_source: start::reads_source(state) });
+    let mut work = start::work(state, &request, &route, pass);
     work.target = Endpoint { filter: Default::default(), ..mirror };
-    if let Some(pass) = &mut work.pass {
-        pass.dry_run = true;
-        pass.comparison = compares_sources.then(|| Comparison { root: is_verification.then_some(old_sources.root) });
-    }
     state.wait(format!("waiting until {} has listed {}", route.executor, names(dataset)));
     Next::Assign(route.executor, Box::new(work))
 }

@@ -11,7 +11,7 @@ use crate::operations::migration::preconditions;
 use crate::operations::migration::rules::table_problems;
 use crate::operations::migration::running::STOPPED_RELOCATION;
 use crate::operations::migration::start::{self, Request};
-use crate::protocol::desired::{Relocation, Task};
+use crate::protocol::desired::Pass;
 use crate::protocol::report::MigrateReport;
 use crate::reason::Reason;
 use crate::routing::route;
@@ -50,12 +50,9 @@ pub(crate) fn begin(state: &mut State<'_>) -> Next {
             }
             Err(no_route) => return fail(state, &no_route.reasons.join("; ")),
         };
-    let request = Request { dataset, target, uri, task: Task::Check, verify: MigrateVerify::Checksum };
-    let mut work = start::work(state, &request, &route);
-    if let Some(pass) = &mut work.pass {
-        let report = state.status.operation.report.as_ref().map(|report| report.rows_root.clone());
-        pass.relocation = Some(Relocation::Write { report });
-    }
+    let request = Request { dataset, target, uri, verify: MigrateVerify::Checksum };
+    let report = state.status.operation.report.as_ref().map(|report| report.rows_root.clone());
+    let work = start::work(state, &request, &route, Pass::Relocate { report });
     state.status.plan.get_or_insert_with(|| start::plan(&request, &route));
     start::assign(state, &route, work)
 }

@@ -7,9 +7,9 @@ use super::mirror;
 use crate::datasets::dataset_controller::rescan;
 use crate::kinds::{Dataset, MigrateMode, OperationPhase};
 use crate::operations::migration::context::{Next, State};
-use crate::operations::migration::start::{self, Request};
+use crate::operations::migration::start::{self, Request, Task};
 use crate::operations::migration::{accounts, external, location, rules, synced_claims, undo};
-use crate::protocol::desired::{MigrateWork, Task};
+use crate::protocol::desired::MigrateWork;
 use crate::protocol::report::{MigratePhase, MigrateReport};
 use crate::reason::Reason;
 use crate::registration;
@@ -62,7 +62,7 @@ pub(crate) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
         rules.max_delete.get_or_insert(UNLIMITED);
     }
     let task = Task::Mirror { previous_root: synced_claims::previous_root(state, cluster, &uri), rules };
-    start::copy(state, &Request { dataset, target: &target, uri, task, verify: operation.spec.verify }, &sources)
+    start::copy(state, &Request { dataset, target: &target, uri, verify: operation.spec.verify }, &task, &sources)
 }
 
 /// Whether a sync into a PersistentVolumeClaim may begin although the dataset's scan has failed. Unlike a scan, its

@@ -9,7 +9,6 @@ use crate::manifest::short_hash;
 use crate::operations::hold_up;
 use crate::operations::migration::context::{State, failure};
 use crate::protocol::desired::{Endpoint, MigrateWork};
-use crate::protocol::features;
 use crate::protocol::report::{MigrateReport, Problem};
 use crate::reason::Reason;
 use crate::routing::availability;
@@ -100,8 +99,8 @@ pub(crate) fn doubt_source(state: &mut State<'_>, reason: &Reason) {
 pub(crate) fn gives_up_sources(state: &mut State<'_>, work: &MigrateWork) -> bool {
     let spec = &state.inputs.operation.spec;
     let now = state.inputs.now;
-    let is_overdue = state.status.operation.problem.as_ref().zip(work.pass.as_ref()).is_some_and(|(problem, pass)| {
-        problem.since.duration_since(pass.assigned) < SOURCE_PATIENCE
+    let is_overdue = state.status.operation.problem.as_ref().is_some_and(|problem| {
+        problem.since.duration_since(work.assigned) < SOURCE_PATIENCE
             && state.status.operation.progress.bytes_done == 0
             && (state.action.sync().allow_stale || now.duration_since(problem.since) >= SOURCE_PATIENCE)
     });
@@ -135,9 +134,7 @@ pub(crate) fn is_obsolete(state: &State<'_>, work: &MigrateWork) -> bool {
 /// refuses to write.
 pub(crate) fn is_abandoned(state: &State<'_>, cluster: &str, work: &MigrateWork) -> bool {
     let inputs = state.inputs;
-    let is_fenced = inputs.clusters.get(cluster).is_some_and(|cluster| {
-        cluster.state() == ClusterState::Unreachable && features::supports(cluster, features::CLAIMS)
-    });
+    let is_fenced = inputs.clusters.get(cluster).is_some_and(|cluster| cluster.state() == ClusterState::Unreachable);
     let is_rule_stopping = state.is_stopping() && inputs.operation.metadata.annotations.contains_key(FOR_RULE);
     is_fenced && work.updates_mirror() && (is_rule_stopping || is_obsolete(state, work))
 }

@@ -14,6 +14,7 @@ use crate::datasets::dataset_controller::copies::descriptions;
 use crate::kinds::datamigrate::{Follow, RelocatedTable};
 use crate::kinds::dataset::{DescriptionEntry, scanned};
 use crate::kinds::{MigrateVerify, Outage};
+use crate::protocol::desired::{Pass, TableCheck};
 use crate::protocol::report::{Inventory, PassResult};
 use crate::reason::Reason;
 use crate::transfer::{Changes, Limit, MirrorRules};
@@ -29,9 +30,6 @@ impl Run {
     fn new(mode: MigrateMode) -> Self {
         let mut world = world();
         world.operation.spec.mode = mode;
-        for cluster in world.clusters.values_mut() {
-            cluster.status.as_mut().unwrap().features = crate::protocol::features::supported();
-        }
         let mut run = Self { world, assigned: None, now: NOW };
         run.answer_scan("True");
         run
@@ -71,7 +69,7 @@ impl Run {
 
     fn single_step(&mut self, report: Option<MigrateReport>) -> (OperationPhase, String) {
         let assigned = self.assigned.as_ref().map(|(cluster, work)| (cluster.as_str(), work));
-        let report = report.map(|report| MigrateReport { pass: self.work().pass_number(), ..report });
+        let report = report.map(|report| MigrateReport { pass: self.work().pass_number, ..report });
         let next = step(&Inputs { now: self.now, ..self.world.inputs(assigned, report.as_ref()) });
         self.assigned = next.assignment;
         self.world.dataset.status = next.dataset.or(self.world.dataset.status.take());
@@ -132,7 +130,7 @@ fn a_home_is_taken_for_current_only_after_a_scan() {
         let (mut phase, mut message) = run.step(None);
         let is_confirmed = remark.starts_with("the sources had");
         if is_confirmed {
-            assert_eq!(*run.work().task(), Task::Check);
+            assert!(matches!(run.work().pass, Pass::Check { .. }));
             (phase, message) = run.step(Some(passed("", Changes::default())));
         }
         let expected_phase = if is_confirmed { OperationPhase::Complete } else { OperationPhase::Failed };
@@ -240,7 +238,7 @@ fn a_follower_lists_only_notified_keys_between_its_full_passes() {
             run.known().scan.listed_changes += 1;
         }
         assert_eq!(run.wait(seconds), OperationPhase::Executing);
-        run.work().pass.as_ref().unwrap().follows.clone().unwrap().prefixes.join(" ")
+        run.work().follows().unwrap().prefixes.join(" ")
     };
     assert_eq!(next_pass(&mut run, 0, &["before"]), "");
     run.step(Some(passed("full", Changes::default())));
@@ -336,12 +334,12 @@ fn a_cutover_warns_of_absolute_paths_in_delta_logs_and_reads_them_only_before_it
     let mut run = Run::new(MigrateMode::Cutover);
     run.world.operation.spec.allow_left_out = true;
     run.step(None);
-    assert!(run.work().only_warns_of_tables());
+    assert_eq!(run.work().mirror().unwrap().table_check, Some(TableCheck::Warn));
     let clone = RelocatedTable { path: "clone".into(), problem: Some("why".into()), ..RelocatedTable::default() };
     let result = PassResult { tables: Some(vec![clone]), ..PassResult::default() };
     run.step(Some(MigrateReport { result: Some(Box::new(result)), ..done("full") }));
     run.wait(3);
-    assert_eq!(run.work().relocation(), None);
+    assert_eq!(run.work().mirror().unwrap().table_check, None);
     let (phase, message) = run.step(Some(passed("full", Changes::default())));
     assert_eq!(phase, OperationPhase::Complete, "{message}");
     let warnings = &run.world.operation.status.as_ref().unwrap().warnings;
@@ -392,24 +390,20 @@ fn a_cutover_goes_with_its_mirror_and_outlives_only_its_storage() {
 }
 
 #[test]
-fn an_undo_needs_neither_the_storage_nor_a_new_agent() {
-    for is_new in [true, false] {
-        let (mut run, _) = cut_over(&PassResult::default(), false);
-        let operation = &mut run.world.operation;
-        operation.status = None;
-        operation.spec.undo = true;
-        operation.spec.to.storage = None;
-        run.world.storages.clear();
-        let features = &mut run.world.clusters.get_mut("a").unwrap().status.as_mut().unwrap().features;
-        features.retain(|feature| is_new || feature != crate::protocol::features::SOURCE_COMPARISON);
-        run.step(None);
-        run.answer_scan("True");
-        run.step(None);
-        assert!(run.work().is_dry_run() && run.known().cutover.is_some());
-        assert_eq!(Work::Migrate(run.work().clone()).endpoints().count(), if is_new { 1 } else { 2 });
-        run.step(Some(passed("", Changes { added: 2, ..Changes::default() })));
-        assert_eq!(run.known().cutover, None);
-    }
+fn an_undo_does_not_need_the_storage() {
+    let (mut run, _) = cut_over(&PassResult::default(), false);
+    let operation = &mut run.world.operation;
+    operation.status = None;
+    operation.spec.undo = true;
+    operation.spec.to.storage = None;
+    run.world.storages.clear();
+    run.step(None);
+    run.answer_scan("True");
+    run.step(None);
+    assert!(run.work().is_dry_run() && run.known().cutover.is_some());
+    assert_eq!(Work::Migrate(run.work().clone()).endpoints().count(), 1);
+    run.step(Some(passed("", Changes { added: 2, ..Changes::default() })));
+    assert_eq!(run.known().cutover, None);
 }
 
 #[test]
@@ -510,7 +504,7 @@ fn a_tag_during_a_pass_is_kept_or_reported() {
         if is_noticed {
             run.step(None);
             run.step(None);
-            assert_eq!((run.work().pass_number(), &run.work().keep().unwrap().roots), (2, &vec!["full".to_owned()]));
+            assert_eq!((run.work().pass_number, &run.work().keep().unwrap().roots), (2, &vec!["full".to_owned()]));
             assert!(matches!(tag(&mut run), Keeping::Pending(_)));
             report.result.as_mut().unwrap().inventory =
                 Some(Inventory { bytes: 1, versions: vec![("full".into(), missing)] });
@@ -550,9 +544,7 @@ fn a_pass_waits_for_maintenance_and_its_failure_loses_no_tag() {
     assert_eq!(run.wait(0), OperationPhase::Pending);
     run.known().homes[0].keeping.maintenance = None;
     run.step(None);
-    assert!(
-        crate::protocol::features::needed(&Work::Migrate(run.work().clone())).contains(&"kept-versions".to_owned())
-    );
+    assert!(run.work().area().is_some());
     run.step(Some(MigrateReport { kept: true, ..failed("AccessDenied", false) }));
     let copy = &run.known().homes[0];
     assert!(copy.state == CopyState::Incomplete && copy.holds("full") && copy.keeping.pass.is_none());
@@ -560,8 +552,7 @@ fn a_pass_waits_for_maintenance_and_its_failure_loses_no_tag() {
 
 impl Run {
     fn rules(&self) -> MirrorRules {
-        let Task::Mirror { rules, .. } = self.work().task() else { panic!("not a mirror") };
-        *rules
+        self.work().mirror().unwrap().rules
     }
 
     /// Simulates a pass that adds and removes files in a mirror of `files` files. Updates `files`, unless the deletion
@@ -648,25 +639,14 @@ fn a_copy_that_is_incomplete_or_cannot_be_read_does_not_pass_a_verification() {
 
 // Promise: sync/empty-source
 #[test]
-fn an_empty_source_needs_its_own_consent_and_an_agent_that_knows_it() {
+fn an_empty_source_needs_its_own_consent() {
     for (allow_empty, expected) in [(false, "SourceEmpty: nothing was changed"), (true, "Synced")] {
         let mut run = Run::after(MigrateMode::Sync, MigrateMode::Sync);
         run.world.operation.spec.max_delete = Some(1000);
         run.world.operation.spec.allow_empty = allow_empty;
         run.step(None);
-        let needed = crate::protocol::features::needed(&Work::Migrate(run.work().clone()));
-        assert_eq!(needed.contains(&"mirror-rules".to_owned()), allow_empty);
         assert!(run.pass_with(&mut 2, 0, 2).starts_with(expected));
     }
-}
-
-#[test]
-fn the_task_of_an_earlier_release_reads_the_same() {
-    let task = serde_json::json!({ "task": "mirror", "previous_root": null, "max_delete": 7 });
-    let rules = MirrorRules { max_delete: Some(7), ..MirrorRules::default() };
-    let read: Task = serde_json::from_value(task).unwrap();
-    assert_eq!(read, Task::Mirror { previous_root: None, rules });
-    assert_eq!(serde_json::to_value(read).unwrap()["max_delete"], 7);
 }
 
 // If the source cannot be listed, a sync fails with `SourceUnreadable`. With `--allow-stale`, a one-time sync reads

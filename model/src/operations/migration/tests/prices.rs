@@ -153,11 +153,14 @@ fn a_dry_run_takes_a_sample_only_if_the_way_has_a_price() {
         for cluster in world.clusters.values_mut() {
             let status = cluster.status.as_mut().unwrap();
             status.address = "agent:7462".into();
-            status.features = crate::protocol::features::supported();
         }
         world.operation.spec.mode = MigrateMode::Sync;
         world.operation.spec.common.dry_run = true;
-        assert_eq!(world.started().1.pass.unwrap().samples, expected, "{price}");
+        assert_eq!(
+            matches!(world.started().1.pass, crate::protocol::desired::Pass::Estimate { samples: true, .. }),
+            expected,
+            "{price}"
+        );
     }
 }
 

@@ -90,10 +90,7 @@ fn tables_can_be_relocated_after_the_cutover_and_a_failure_is_no_success() {
         run.world.operation.spec.relocate_tables = true;
         run.step(None);
         run.step(None);
-        assert!(run.work().writes_tables());
-        assert!(
-            crate::protocol::features::needed(&Work::Migrate(run.work().clone())).contains(&"table-relocation".into())
-        );
+        assert!(matches!(run.work().pass, Pass::Relocate { .. }));
         run.step(report);
         run.answer_scan("True");
         assert_eq!(run.wait(0), expected);
@@ -128,8 +125,7 @@ fn the_first_sync_of_a_large_bucket_begins_at_once_unless_it_may_not_fit() {
 
 #[test]
 fn one_pass_over_a_large_bucket_proves_no_cutover() {
-    // Agents of earlier releases also report for how long they believe the source to have been quiet.
-    let times = serde_json::json!({ "comparing_seconds": 600, "writing_seconds": 0, "quiet_seconds": 86_400 });
+    let times = serde_json::json!({ "comparing_seconds": 600, "writing_seconds": 0 });
     let mut run = Run::after(MigrateMode::Sync, MigrateMode::Cutover);
     run.step(None);
     let mut report = passed("full", Changes::default());

@@ -1,7 +1,6 @@
 //! Syncs into a PersistentVolumeClaim.
 
 use super::*;
-use crate::protocol::desired::Task;
 use crate::registration::CLUSTER_LABEL;
 
 /// An operation that copies a Dataset of cluster `a` from `source` to the claim `target`.
@@ -41,7 +40,7 @@ fn a_claim_loses_files_only_on_request() {
         run.world.operation.spec.delete_foreign = delete_foreign;
         let (_, message) = run.step(None);
         assert!(run.assigned.is_some(), "{mode:?}: {message}");
-        let Task::Mirror { rules, .. } = run.work().task() else { panic!("{mode:?} updates no mirror") };
+        let Some(rules) = run.work().mirror().map(|mirror| mirror.rules) else { panic!("{mode:?} updates no mirror") };
         assert_eq!((rules.delete_foreign, rules.max_delete), (delete_foreign, max_delete), "{mode:?}");
     }
 }

@@ -69,7 +69,7 @@ fn an_undo_needs_consent_to_abandon_changes() {
         (Some(two), true, true, "1 added, 0 changed, 1 removed"),
         // Only modes or directories differ.
         (Some(Changes::default()), false, true, ""),
-        // An older agent reports no counts of the changes, so the undo needs the user's consent.
+        // Without a manifest the changes cannot be counted, so the undo needs the user's consent.
         (None, false, false, "--abandon-changes"),
     ] {
         let (mut run, _) = cut_over(&PassResult::default(), false);

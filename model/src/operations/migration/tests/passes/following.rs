@@ -82,13 +82,13 @@ impl Fleet {
         for _ in 0..seconds / 10 {
             self.poll();
             self.step(None);
-            if let Some(pass) = self.run.assigned.as_ref().and_then(|(_, work)| work.pass.clone()) {
+            if let Some(pass) = self.run.assigned.as_ref().map(|(_, work)| work.clone()) {
                 let changes = Changes { changed: (self.source != self.mirror).into(), ..Changes::default() };
-                self.passes.push(pass.follows.unwrap().prefixes.join(" "));
+                self.passes.push(pass.follows().unwrap().prefixes.join(" "));
                 self.mirror = self.source;
                 self.listings += 2 * PAGES;
                 self.writes += WRITES_PER_PASS;
-                self.step(Some(&MigrateReport { pass: pass.number, ..passed(&self.source.to_string(), changes) }));
+                self.step(Some(&MigrateReport { pass: pass.pass_number, ..passed(&self.source.to_string(), changes) }));
                 self.poll();
             }
             self.run.now += SignedDuration::from_secs(10);
@@ -210,7 +210,7 @@ fn polls_are_planned_for_a_month_and_charged_with_the_next_pass() {
         let free = LinkSpec { from: "*".into(), to: "*".into(), egress_price_per_gb: Some(0.0), ..LinkSpec::default() };
         run.world.links.insert("free".to_owned(), Link::new("", "free", free));
         run.step(None);
-        let estimate = MigrateReport { pass: run.work().pass_number(), ..passed("", Changes::default()) };
+        let estimate = MigrateReport { pass: run.work().pass_number, ..passed("", Changes::default()) };
         let assigned = run.assigned.as_ref().map(|(cluster, work)| (cluster.as_str(), work));
         step(&Inputs { now: run.now, ..run.world.inputs(assigned, Some(&estimate)) }).charge.unwrap().unwrap()
     };
