@@ -67,10 +67,11 @@ impl Sources {
         let current = match *self.state.borrow() {
             UplinkState::Connecting | UplinkState::Stopped => "connecting",
             UplinkState::Connected { .. } => "connected",
+            UplinkState::NeedsUpgrade { .. } => "needs_upgrade",
             UplinkState::Conflict { .. } => "conflict",
             UplinkState::Revoked { .. } => "refused",
         };
-        for state in ["connecting", "connected", "conflict", "refused"] {
+        for state in ["connecting", "connected", "needs_upgrade", "conflict", "refused"] {
             scrape.sample(&families::CONNECTION, &[state], u8::from(state == current));
         }
     }

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use fluvial_member_agent::network::join::{self, join};
 use fluvial_member_agent::{Agent, AgentConfig, JoinConfig, RunningAgent, StartError, UplinkState};
+use fluvial_model::compatibility::PROTOCOL;
 use fluvial_model::kinds::MigrateVerify;
 use fluvial_model::protocol::desired::{
     CacheWork, DatasetKey, Endpoint, MigrateWork, Pass, RemoveWork, ScanWork, Work,
@@ -632,15 +633,37 @@ async fn recovering_hub_removes_nothing_and_old_epoch_is_ignored() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_assignment_with_an_unknown_feature_is_refused() {
+async fn a_hub_of_another_protocol_neither_assigns_nor_withdraws_work() {
     let bed = Bed::new().await;
-    bed.hub.with(|memory| memory.features = vec!["sync".to_owned(), "time-travel".to_owned()]);
-    let id = bed.hub.assign(bed.scan(1));
-    let agent = agent(&bed.data()).await;
-    let (.., why) = bed.hub.until("an answer", |memory| memory.acks.first().cloned()).await;
-    assert_eq!(why, "this agent is too old: it lacks support for time-travel; upgrade it");
-    forgotten(&bed.data(), &id).await;
-    agent.shutdown().await;
+    let held = bed.hub.assign(bed.scan(1));
+    let mut running = agent(&bed.data()).await;
+    bed.hub.report(&held, "the scan", |report| matches!(report, Report::Scan(_)).then_some(())).await;
+    for (protocol, side) in [(0, "the hub"), (PROTOCOL + 1, "this agent")] {
+        running.shutdown().await;
+        // The hub has lost the scan, sends a full sync with other work, and then asks a question.
+        bed.hub.with(|memory| {
+            (memory.protocol, memory.epoch) = (protocol, memory.epoch + 1);
+            memory.desired.clear();
+            memory.acks.clear();
+            memory.replies.clear();
+            memory.asks.push(Ask { id: 1, question: Some(Question::WhichProcess(Default::default())) });
+        });
+        let new = bed.hub.assign(Work::Migrate(bed.migrate()));
+        running = agent(&bed.data()).await;
+        let advice = format!(": upgrade {side}");
+        let names_side =
+            |state: &_| matches!(state, UplinkState::NeedsUpgrade { message } if message.ends_with(&advice));
+        state(&mut running.state(), names_side).await;
+        bed.hub.until("the answer", |memory| memory.replies.first().cloned()).await;
+        assert_eq!(bed.hub.memory().acks, []);
+        let ledger = rusqlite::Connection::open(bed.data().join("ledger.db")).unwrap();
+        let is_assigned = |id: &str| {
+            let count = "SELECT count(*) FROM assignments WHERE id = ?1 AND NOT withdrawn";
+            ledger.query_row(count, [id], |row| row.get::<_, bool>(0)).unwrap()
+        };
+        assert_eq!((is_assigned(&held), is_assigned(&new)), (true, false));
+    }
+    running.shutdown().await;
 }
 
 // Promise: security/private-cache

@@ -23,9 +23,7 @@ use crate::blocking::blocking;
 use crate::catalog::machine::Raft;
 use crate::context::Inner;
 use crate::node::RaftStore;
-use crate::transport::{
-    MAX_MESSAGE, PEER_METADATA_CLUSTER, PEER_METADATA_FROM, PEER_METADATA_PROTOCOL, PEER_METADATA_TO, append_result_out,
-};
+use crate::transport::{MAX_MESSAGE, PEER_METADATA_CLUSTER, PEER_METADATA_FROM, PEER_METADATA_TO, append_result_out};
 use crate::types::{
     Command, ShapeError, Snapshot, SnapshotFile, SnapshotMeta, TypeConfig, applied_out, entry_in, log_id_in,
     log_id_out, stored_membership_in, vote_in, vote_out,
@@ -100,7 +98,7 @@ impl PeerServer {
             return Err(Status::permission_denied(format!("the call is for another node: this is node {id}")));
         }
         let from = metadata_value(PEER_METADATA_FROM).unwrap_or("?");
-        self.inner.peers.check_protocol(from, metadata_value(PEER_METADATA_PROTOCOL).unwrap_or("1"))?;
+        self.inner.peers.check_protocol(from, metadata_value(fluvial_base::compatibility::HEADER))?;
         self.inner.was_called.store(true, std::sync::atomic::Ordering::Relaxed);
         Ok(&self.inner.raft)
     }

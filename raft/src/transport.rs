@@ -12,6 +12,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
+use fluvial_base::compatibility;
 use fluvial_base::poison::Locked as _;
 use fluvial_macros::dyn_async;
 use fluvial_proto::v1;
@@ -39,12 +40,6 @@ pub(crate) const PEER_METADATA_CLUSTER: &str = "fluvial-cluster";
 /// The metadata with the calling node's id: the hub checks it against the caller's certificate.
 pub const PEER_METADATA_FROM: &str = "fluvial-from";
 pub(crate) const PEER_METADATA_TO: &str = "fluvial-to";
-/// The metadata key for the hub-to-hub protocol version; a peer that omits it uses the first version.
-pub(crate) const PEER_METADATA_PROTOCOL: &str = "fluvial-protocol";
-/// This build's protocol version. It changes only when hubs could misunderstand each other.
-///
-/// Adding a field does not change it. Neither does adding a command, because hubs refuse unknown commands.
-pub(crate) const PROTOCOL: u32 = 1;
 
 /// The size limit for messages between hubs. It is at least twice the largest expected message, which is 1 MiB of log
 /// entries plus one 2 MiB entry, or a full batch of proposals.
@@ -138,15 +133,11 @@ impl Peers {
     }
 
     /// Refuses a peer with another protocol version. Logging is rate-limited, since peers call many times a second.
-    pub fn check_protocol(&self, from: &str, found: &str) -> Result<(), tonic::Status> {
-        if found.parse() == Ok(PROTOCOL) {
+    pub fn check_protocol(&self, from: &str, found: Option<&str>) -> Result<(), tonic::Status> {
+        let (own, other) = (format_args!("hub {}", self.self_id), format_args!("hub {from}"));
+        let Some(message) = compatibility::mismatch(own, other, compatibility::from_header(found)) else {
             return Ok(());
-        }
-        let message = format!(
-            "node {} uses protocol {PROTOCOL} between hubs, but node {from} uses protocol {found}: all hubs in a \
-             federation must run versions with the same protocol",
-            self.self_id
-        );
+        };
         let mut last_warning = self.last_warning.locked();
         if last_warning.is_none_or(|time| time.elapsed() > WARN_INTERVAL) {
             *last_warning = Some(std::time::Instant::now());
@@ -194,7 +185,7 @@ impl Peers {
         put(PEER_METADATA_CLUSTER, self.cluster.clone());
         put(PEER_METADATA_FROM, self.self_id.to_string());
         put(PEER_METADATA_TO, to.to_string());
-        put(PEER_METADATA_PROTOCOL, PROTOCOL.to_string());
+        put(compatibility::HEADER, compatibility::PROTOCOL.to_string());
         request
     }
 }

@@ -348,31 +348,33 @@ async fn a_leader_hands_over_and_no_write_is_refused_meanwhile() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_peer_with_another_protocol_version_is_refused() {
+    use fluvial_base::compatibility::PROTOCOL;
     use fluvial_proto::v1;
     let dir = tempfile::tempdir().unwrap();
     let nodes = cluster(1, dir.path(), |_| {}).await;
     let address = format!("http://{}", nodes[0].config.address);
     let mut client = v1::peer_service_client::PeerServiceClient::connect(address).await.unwrap();
-    let mut ask = async |protocol: Option<&'static str>| {
+    let mut ask = async |protocol: Option<u32>| {
         let vote = v1::RaftVote { term: 1_000_000, node: 2, committed: false };
         let mut request = tonic::Request::new(v1::PeerVoteRequest { vote: Some(vote), ..Default::default() });
-        let mut put = |name: &'static str, value: &'static str| {
+        let mut put = |name: &'static str, value: &str| {
             request.metadata_mut().insert(name, value.parse().unwrap());
         };
         put("fluvial-cluster", "test-cluster");
         put("fluvial-from", "2");
         put("fluvial-to", "1");
         if let Some(protocol) = protocol {
-            put("fluvial-protocol", protocol);
+            put("fluvial-protocol", &protocol.to_string());
         }
         client.vote(request).await
     };
-    let refused = ask(Some("2")).await.unwrap_err();
-    assert_eq!(refused.code(), tonic::Code::FailedPrecondition, "{refused}");
-    assert!(refused.message().contains("node 2 uses protocol 2"), "{refused}");
+    for (protocol, advice) in [(None, "upgrade hub 2"), (Some(PROTOCOL + 1), "upgrade hub 1")] {
+        let refused = ask(protocol).await.unwrap_err();
+        assert_eq!(refused.code(), tonic::Code::FailedPrecondition, "{refused}");
+        assert!(refused.message().ends_with(advice), "{refused}");
+    }
     assert!(nodes[0].store.leadership().borrow().term < 1_000_000);
-    // A hub that sends no protocol version uses the first one.
-    ask(None).await.unwrap();
+    ask(Some(PROTOCOL)).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -284,6 +284,9 @@ pub(super) async fn serve(config: AgentConfig) -> Result<()> {
         match &*state.borrow_and_update() {
             UplinkState::Connecting | UplinkState::Stopped => {}
             UplinkState::Connected { hub } => tracing::info!("cluster \"{cluster}\" is connected to hub {hub}"),
+            UplinkState::NeedsUpgrade { message } => {
+                tracing::warn!("cluster \"{cluster}\" gets no new work: {message}")
+            }
             UplinkState::Conflict { message } | UplinkState::Revoked { message } => {
                 tracing::error!("cluster \"{cluster}\": the hub refuses this agent: {message}");
             }

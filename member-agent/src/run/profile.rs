@@ -1,4 +1,4 @@
-//! The agent's report about itself: its platform, features, engines, nodes and mounted datasets.
+//! The agent's report about itself: its platform, protocol, engines, nodes and mounted datasets.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -72,7 +72,7 @@ impl Profile {
             platform: if self.kubernetes.is_some() { "kubernetes" } else { "host" }.to_owned(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
             control_plane: self.kubernetes.as_ref().and_then(Kubernetes::control_plane),
-            features: fluvial_model::protocol::features::supported(),
+            protocol: fluvial_model::compatibility::PROTOCOL,
             instance: self.agent.instance.clone(),
             process: self.process.clone(),
             machine: fluvial_mount::machine::id(),

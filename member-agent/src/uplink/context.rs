@@ -28,6 +28,11 @@ pub enum UplinkState {
         /// The hub's address.
         hub: String,
     },
+    /// A session is established, but carries no work, because the other side has another protocol.
+    NeedsUpgrade {
+        /// Says which side to upgrade.
+        message: String,
+    },
     /// Another agent is active for this cluster.
     Conflict {
         /// The hub's error message.

@@ -3,15 +3,18 @@
 //! The agent sends a hello with its position. The hub sends a welcome, the changes since then and a sync marker, and
 //! then streams updates. Each assignment is in the ledger before it is acknowledged. At most one report per assignment
 //! is in flight, so an ack, which carries only id and generation, is unambiguous.
+//!
+//! With a hub of another [protocol](compatibility), the agent takes no assignments and sends no reports. It keeps the
+//! work that it has.
 
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::time::Duration;
 
 use fluvial_certs::Identity;
 use fluvial_model::caching::peer_cache::Node;
+use fluvial_model::compatibility;
 use fluvial_model::fleet::liveness::HEARTBEAT;
 use fluvial_model::protocol::desired::{Acceptance, Work};
-use fluvial_model::protocol::features;
 use fluvial_model::protocol::report::AgentReport;
 use fluvial_proto::clients::{AgentServiceClient, RequestStream};
 use fluvial_proto::v1::agent_message::Message as Outbound;
@@ -54,6 +57,8 @@ struct Session<'a> {
     address: &'a str,
     out: mpsc::Sender<AgentMessage>,
     welcomed: Option<Welcome>,
+    /// The hub has welcomed the agent, and has the same protocol.
+    exchanges_work: bool,
     /// Ids received so far in an unfinished full sync.
     mentioned: Option<HashSet<String>>,
     /// Whether generations can be compared with those in the ledger.
@@ -103,6 +108,7 @@ pub(super) async fn hold(uplink: &mut Uplink, address: &str) -> Result<Ended, Se
         address,
         out: outbound,
         welcomed: None,
+        exchanges_work: false,
         mentioned: None,
         same_history: true,
         hub_recovering: false,
@@ -249,10 +255,11 @@ impl Session<'_> {
                 Ok(_) => {}
                 Err(error) => tracing::warn!(%error, "the list of nodes cannot be read"),
             },
-            // This is a type of message that only a newer hub knows.
+            // Only a hub of another protocol sends an unknown message.
             None => {}
             // The messages above may come at any time. Those below are valid only after the welcome.
             Some(_) if !is_welcomed => return Err(SessionError::Protocol("the hub did not begin with a welcome")),
+            Some(Inbound::Assign(_) | Inbound::Withdraw(_) | Inbound::Synced(_)) if !self.exchanges_work => {}
             Some(Inbound::Assign(assign)) => self.assign(assign).await?,
             // A hub that was restored from a snapshot may not know of newer work. So keep the work until it has
             // recovered.
@@ -335,6 +342,9 @@ impl Session<'_> {
         }
         self.learn_hubs(&welcome.hubs);
         self.uplink.dialler.splices.set_hub(self.address);
+        let other = if self.uplink.agent.node.is_some() { "the cluster's agent" } else { "the hub" };
+        let mismatch = compatibility::mismatch("this agent", other, welcome.protocol);
+        self.exchanges_work = mismatch.is_none();
         self.welcomed = Some(welcome);
         self.uplink.channel.send_replace(Some(channel.clone()));
         tracing::info!(hub = self.address, "session established with the hub");
@@ -344,7 +354,10 @@ impl Session<'_> {
                 "the hub was restored: until it has caught up, caches and mounts stay as they are"
             );
         }
-        self.uplink.state.send_replace(UplinkState::Connected { hub: self.address.to_owned() });
+        self.uplink.state.send_replace(match mismatch {
+            Some(message) => UplinkState::NeedsUpgrade { message },
+            None => UplinkState::Connected { hub: self.address.to_owned() },
+        });
         self.send_reports().await
     }
 
@@ -363,14 +376,11 @@ impl Session<'_> {
     /// Stores an assignment in the ledger, and then acknowledges it. If the agent refuses it, the acknowledgement says
     /// why.
     async fn assign(&mut self, assign: Assign) -> Result<(), SessionError> {
-        let Assign { id, generation, work, secrets, features: needed_features } = assign;
+        let Assign { id, generation, work, secrets } = assign;
         if let Some(mentioned_ids) = &mut self.mentioned {
             // Record the id even if the assignment is refused below. The hub still wants it, so the full sync must not
             // unassign it.
             mentioned_ids.insert(id.clone());
-        }
-        if let Some(why) = features::too_old("this agent", &features::supported(), &needed_features) {
-            return self.acknowledge(id, generation, why).await;
         }
         let work = match Work::from_json(&work) {
             Ok(work) if work.id() == id => work,
@@ -435,7 +445,7 @@ impl Session<'_> {
     /// Sends the reports that the hub has not stored, with at most `REPORTS` in flight. A report that has not been
     /// confirmed in time is sent again.
     async fn send_reports(&mut self) -> Result<(), SessionError> {
-        if self.welcomed.is_none() {
+        if !self.exchanges_work {
             return Ok(());
         }
         let now = Instant::now();

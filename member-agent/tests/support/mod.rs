@@ -46,8 +46,8 @@ pub struct Memory {
     pub desired: BTreeMap<String, (u64, Option<(u64, Work)>)>,
     /// The ids of assignments that a full sync lists as still assigned, without sending their contents.
     pub kept: Vec<String>,
-    /// The agent features that this hub declares as required in every assignment.
-    pub features: Vec<String>,
+    /// The protocol number that this hub states.
+    pub protocol: u32,
     pub refuse: Option<Status>,
     pub store_reports: bool,
     pub leaf_lifetime: Duration,
@@ -89,7 +89,7 @@ impl Hub {
             revision: 0,
             desired: BTreeMap::new(),
             kept: Vec::new(),
-            features: Vec::new(),
+            protocol: fluvial_model::compatibility::PROTOCOL,
             refuse: None,
             store_reports: true,
             leaf_lifetime: Duration::from_secs(24 * 3600),
@@ -305,14 +305,14 @@ impl Service {
         hello: Hello,
     ) -> Result<(), Status> {
         let mut changed = self.0.changed.subscribe();
-        let (epoch, full, recovering) = {
+        let (epoch, full, recovering, protocol) = {
             let memory = self.memory();
-            (memory.epoch, hello.epoch != memory.epoch, memory.recovering)
+            (memory.epoch, hello.epoch != memory.epoch, memory.recovering, memory.protocol)
         };
         let mut sent = if full { 0 } else { hello.cursor };
         let send = |message| out.send(Ok(HubMessage { message: Some(message) }));
         let gone = |_| Status::cancelled("gone");
-        send(FromHub::Welcome(Welcome { epoch, full, hubs: Vec::new(), recovering })).await.map_err(gone)?;
+        send(FromHub::Welcome(Welcome { epoch, full, hubs: Vec::new(), recovering, protocol })).await.map_err(gone)?;
         let mut first = true;
         let mut beat = tokio::time::interval(Duration::from_secs(1));
         loop {
@@ -341,13 +341,7 @@ impl Service {
                 let message = match desired {
                     Some((generation, work)) => {
                         let work = serde_json::to_vec(&work).unwrap().into();
-                        FromHub::Assign(Assign {
-                            id,
-                            generation,
-                            work,
-                            features: self.memory().features.clone(),
-                            secrets: HashMap::new(),
-                        })
+                        FromHub::Assign(Assign { id, generation, work, secrets: HashMap::new() })
                     }
                     None => FromHub::Withdraw(Withdraw { id, generation: revision }),
                 };

@@ -126,7 +126,7 @@ async fn forward(mut state: watch::Receiver<UplinkState>, shared: Arc<SharedStat
         let now = state.borrow_and_update().clone();
         shared.trace.record(format_args!("the agent of {cluster}: {now:?}"));
         shared.figures.count(match now {
-            UplinkState::Connected { .. } => "sessions",
+            UplinkState::Connected { .. } | UplinkState::NeedsUpgrade { .. } => "sessions",
             UplinkState::Conflict { .. } => "sessions refused for another agent",
             UplinkState::Revoked { .. } => "sessions refused for a certificate",
             UplinkState::Connecting | UplinkState::Stopped => "sessions lost",

@@ -6,9 +6,9 @@
 use std::time::Duration;
 
 use fluvial_hub_core::objects::ObjectError;
+use fluvial_model::compatibility;
 use fluvial_model::kinds::cluster::ClusterStatus;
 use fluvial_model::kinds::{Cluster, MediumUsage};
-use fluvial_model::protocol::features;
 use fluvial_model::protocol::report::AgentReport;
 use fluvial_model::resource::Resource as _;
 use fluvial_model::store::{Txn, TxnOutcome};
@@ -75,8 +75,7 @@ async fn write(context: &SessionContext, name: &str, report: &AgentReport, may_t
                 "another agent is connected for cluster \"{name}\": stop it first, and try again after {TAKEOVER:?}"
             )));
         }
-        let hub_relay = if report.supports(features::HUB_RELAY) { context.relay.clone() } else { None };
-        let new_status = ClusterStatus { hub_relay, ..merge_report(old_status.clone(), report) };
+        let new_status = ClusterStatus { hub_relay: context.relay.clone(), ..merge_report(old_status.clone(), report) };
         if new_status == old_status {
             return Ok(());
         }
@@ -135,7 +134,7 @@ fn merge_report(mut status: ClusterStatus, report: &AgentReport) -> ClusterStatu
     status.platform.clone_from(&report.platform);
     status.agent_version.clone_from(&report.version);
     status.control_plane.clone_from(&report.control_plane);
-    status.features.clone_from(&report.features);
+    status.protocol = Some(report.protocol.max(compatibility::UNSTATED));
     status.engines.clone_from(&report.engines);
     status.nodes.clone_from(&report.nodes);
     status.instance.clone_from(&report.instance);
@@ -165,7 +164,7 @@ mod tests {
             platform: "host".into(),
             version: "1".into(),
             control_plane: None,
-            features: vec!["sync".into()],
+            protocol: 0,
             instance: "i".into(),
             machine: String::new(),
             address: "h:1".into(),
@@ -180,7 +179,7 @@ mod tests {
         let expected = ClusterStatus {
             platform: "host".into(),
             agent_version: "1".into(),
-            features: vec!["sync".into()],
+            protocol: Some(1),
             instance: "i".into(),
             process: "p".into(),
             machine: String::new(),

@@ -1,15 +1,21 @@
 //! The event loop of one session.
+//!
+//! A session with an agent of another [protocol](compatibility) carries no assignments and no reports. It still renews
+//! the agent's certificate and shows that its cluster is not lost, and the agent keeps the work that it has.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
 use fluvial_certs::SpkiPin;
+use fluvial_model::compatibility::{self, PROTOCOL};
 use fluvial_model::fleet::liveness::{HEARTBEAT, UNREACHABLE_AFTER};
-use fluvial_model::protocol::report::{AgentReport, Report, StoredReport};
+use fluvial_model::protocol::report::{AgentReport, Problem, Report, StoredReport};
+use fluvial_model::reason::Reason;
 use fluvial_model::store::Revision;
 use fluvial_proto::v1;
 use fluvial_proto::v1::agent_message::Message as FromAgent;
+use fluvial_proto::v1::ask::Question;
 use fluvial_proto::v1::hub_message::Message as ToAgent;
 use jiff::Timestamp;
 use tokio::sync::{broadcast, mpsc, oneshot, watch};
@@ -65,6 +71,8 @@ struct ControlMessages {
     rates: RateSender,
     /// Asks the agent to renew its certificate after this many milliseconds.
     renew_after_ms: Option<u64>,
+    /// Which side to upgrade, if the agent has another protocol.
+    mismatch: Option<String>,
 }
 
 /// Why a session ends.
@@ -144,14 +152,17 @@ impl Session {
         // Open the feed of assignments at the agent's cursor, and send `Welcome`.
         let cursor = Revision(hello.cursor);
         let same_history = hello.epoch == epoch;
-        let feed =
-            Box::pin(Feed::open(&self.context.objects, &self.cluster, &report.features, same_history, cursor)).await;
+        let feed = Box::pin(Feed::open(&self.context.objects, &self.cluster, same_history, cursor)).await;
         let feed = feed.map_err(|error| object_status(&error))?;
         tracing::info!(cluster = self.cluster, full = feed.full, cursor = cursor.0, "session begins");
         let hubs = self.context.peers.addresses_for_clients();
-        self.send(ToAgent::Welcome(v1::Welcome { epoch, full: feed.full, hubs, recovering })).await?;
+        self.send(ToAgent::Welcome(v1::Welcome { epoch, full: feed.full, hubs, recovering, protocol: PROTOCOL }))
+            .await?;
         let caught_up = caught_up(self.context.recovering.clone(), recovering);
-        self.run_loop(inbound, feed, secrets, entry, caught_up).await
+        let agent = format!("the agent of cluster \"{}\"", self.cluster);
+        let mismatch = compatibility::mismatch("the hub", agent, report.protocol);
+        mismatch.iter().for_each(|mismatch| tracing::warn!("{mismatch}"));
+        self.run_loop(inbound, feed, secrets, entry, caught_up, mismatch).await
     }
 
     /// Waits for the agent's first message, which must be `Hello`.
@@ -177,6 +188,7 @@ impl Session {
         mut secret_changes: broadcast::Receiver<Option<Arc<str>>>,
         mut entry: SessionEntry,
         caught_up: impl Future<Output = ()>,
+        mismatch: Option<String>,
     ) -> Result<End, End> {
         // Set up the writer that stores the agent's reports. The loop below polls it.
         let Feed { mut watch, mut queue, .. } = feed;
@@ -184,7 +196,8 @@ impl Session {
         let writer =
             Writer { context: &self.context, cluster: &self.cluster, inbox: &inbox, outbound: self.outbound.clone() };
         let mut report_writer = std::pin::pin!(writer.run());
-        let mut control = ControlMessages::default();
+        let sends_work = mismatch.is_none();
+        let mut control = ControlMessages { mismatch, ..ControlMessages::default() };
         let mut denied_changed = self.context.denied_changed.clone();
         // Queue the whole deny list and the current rates now. The loop below sends only their changes.
         denied_changed.mark_unchanged();
@@ -224,7 +237,7 @@ impl Session {
                     Err(broadcast::error::RecvError::Closed) => return Ok(End::Move),
                 },
                 // Build a message only once there is room for it, so that a slow agent does not block the loop.
-                send_permit = self.outbound.reserve(), if control.has_work() || queue.has_work(watch.revision()) => {
+                send_permit = self.outbound.reserve(), if control.has_work() || (sends_work && queue.has_work(watch.revision())) => {
                     let Ok(send_permit) = send_permit else { return Ok(End::Left) };
                     if let Some(next) = Box::pin(next_message(&mut control, &mut queue, watch.revision())).await? {
                         send_permit.send(Box::new(Ok(message(next))));
@@ -273,6 +286,7 @@ impl Session {
             |what, error: serde_json::Error| Status::invalid_argument(format!("{what} cannot be read: {error}"));
         match message.message {
             Some(FromAgent::Heartbeat(heartbeat)) => control.heartbeat = Some(heartbeat.sequence),
+            Some(FromAgent::Report(_)) if control.mismatch.is_some() => {}
             Some(FromAgent::Report(report)) => {
                 let content = Report::from_json(&report.report).map_err(|error| unreadable("a report", error))?;
                 let v1::WorkReport { id, generation, sequence, .. } = report;
@@ -295,7 +309,7 @@ impl Session {
             Some(FromAgent::Ack(ack)) => fluvial_runtime::acknowledged(&self.cluster, &ack.id, ack.generation),
             Some(FromAgent::Reply(reply)) => control.answer(reply),
             Some(FromAgent::Hello(_)) => return Err(Status::invalid_argument("a second hello")),
-            // Ignore unknown messages from newer agents.
+            // Only an agent of another protocol sends an unknown message.
             None => {}
         }
         Ok(())
@@ -363,8 +377,17 @@ impl ControlMessages {
         self.denied.extend(identities.chunks(DENY_LIST_BATCH).map(|batch| v1::Denied { identities: batch.to_vec() }));
     }
 
-    /// Queues a request under a session-local id, which routes the reply back to the requester.
+    /// Queues a request under a session-local id, which routes the reply back to the requester. An agent of another
+    /// protocol is asked only who it is.
     fn ask(&mut self, mut ask: v1::Ask, answer: oneshot::Sender<v1::AskReply>) {
+        if let Some(message) =
+            self.mismatch.clone().filter(|_| !matches!(ask.question, Some(Question::WhichProcess(_))))
+        {
+            let problem = Problem { reason: Reason::Unsupported, message, retrying: false };
+            let problem = serde_json::to_vec(&problem).unwrap_or_default().into();
+            let _ = answer.send(v1::AskReply { problem, ..v1::AskReply::default() });
+            return;
+        }
         self.last_request_id += 1;
         ask.id = self.last_request_id;
         self.pending_requests.insert(self.last_request_id, answer);

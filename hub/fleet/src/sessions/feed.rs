@@ -11,7 +11,6 @@ use base64::engine::general_purpose::STANDARD;
 use fluvial_hub_core::objects::{ObjectError, Objects, Stored};
 use fluvial_model::kinds::Secret;
 use fluvial_model::protocol::desired::{Endpoint, Work, assignment_key, assignments_prefix, split_assignment_key};
-use fluvial_model::protocol::features;
 use fluvial_model::protocol::preconditions::Preconditions;
 use fluvial_model::resource::Resource as _;
 use fluvial_model::store::{Event, KeyValue, Revision};
@@ -32,13 +31,11 @@ pub(super) struct Feed {
 pub(super) struct Queue {
     objects: Objects,
     cluster: String,
-    /// The features of the agent in this session.
-    features: Vec<String>,
     /// The assignments to send: for each id, the newest revision at which it is known to have changed.
     pending: BTreeMap<String, Revision>,
     /// For each assignment id, the store keys of the Secrets that the assignment names.
     secrets: HashMap<String, BTreeSet<String>>,
-    /// The assignments that are not sent because they are too large or need a feature that the agent lacks. The agent
+    /// The assignments that are not sent because they are too large or cannot be decoded. The agent
     /// keeps its earlier version of each.
     withheld: BTreeSet<String>,
     /// The revision of the last `Synced` sent.
@@ -54,7 +51,6 @@ impl Feed {
     pub(super) async fn open(
         objects: &Objects,
         cluster: &str,
-        features: &[String],
         same_history: bool,
         cursor: Revision,
     ) -> Result<Self, ObjectError> {
@@ -67,7 +63,7 @@ impl Feed {
             match objects.store.watch(&prefix, watch_after).await {
                 Ok(watch) => {
                     let listing = list(objects, &prefix, Consistency::Stale).await?;
-                    let mut queue = Queue::new(objects, cluster, features);
+                    let mut queue = Queue::new(objects, cluster);
                     for kv in &listing.items {
                         queue.resume(kv).await?;
                     }
@@ -81,7 +77,7 @@ impl Feed {
         // The agent drops whatever is not listed, so the list must be linearizable.
         let listing = list(objects, &prefix, Consistency::Linearizable).await?;
         let watch = objects.store.watch(&prefix, listing.revision).await.map_err(store_error)?;
-        let mut queue = Queue::new(objects, cluster, features);
+        let mut queue = Queue::new(objects, cluster);
         for kv in &listing.items {
             queue.enqueue(&kv.key, kv.mod_revision);
         }
@@ -99,16 +95,13 @@ struct Resolved {
     generation: Revision,
     values: HashMap<String, String>,
     secrets: BTreeSet<String>,
-    /// The agent features that the assignment needs.
-    features: Vec<String>,
 }
 
 impl Queue {
-    fn new(objects: &Objects, cluster: &str, features: &[String]) -> Self {
+    fn new(objects: &Objects, cluster: &str) -> Self {
         Self {
             objects: objects.clone(),
             cluster: cluster.to_owned(),
-            features: features.to_vec(),
             pending: BTreeMap::new(),
             secrets: HashMap::new(),
             withheld: BTreeSet::new(),
@@ -118,12 +111,11 @@ impl Queue {
     }
 
     /// Tracks an assignment that the agent may already have. The assignment is sent again if its generation comes from
-    /// a Secret, since the agent's cursor does not cover Secrets. It is also sent again if it needs a feature, since it
-    /// may have been withheld before the agent was upgraded.
+    /// a Secret, since the agent's cursor does not cover Secrets.
     async fn resume(&mut self, kv: &KeyValue) -> Result<(), ObjectError> {
         let Some((_, id)) = split_assignment_key(&kv.key) else { return Ok(()) };
         let Some(resolved) = resolve(&self.objects, kv).await? else { return Ok(()) };
-        if resolved.generation > kv.mod_revision || !resolved.features.is_empty() {
+        if resolved.generation > kv.mod_revision {
             self.pending.insert(id.to_owned(), resolved.generation);
         }
         self.track_secrets(id, resolved.secrets);
@@ -175,7 +167,7 @@ impl Queue {
     }
 
     /// Takes the next queued assignment and builds its `Assign` or `Withdraw` message. Returns `None` if that
-    /// assignment is withheld or cannot be decoded.
+    /// assignment is withheld.
     ///
     /// If the queue is empty, returns `Synced`, which confirms that the agent has everything up to
     /// `watch_revision`.
@@ -196,22 +188,15 @@ impl Queue {
             self.secrets.remove(&id);
             return Ok(Some(Message::Withdraw(v1::Withdraw { id, generation: revision.0 })));
         };
-        let Some(resolved) = resolved else { return Ok(None) };
-        self.track_secrets(&id, resolved.secrets);
-
-        // Withhold an assignment that the agent is too old for, or that does not fit in a message.
-        if let Some(why) = features::too_old("the agent", &self.features, &resolved.features) {
-            tracing::debug!(key = kv.key, "an assignment is not sent: {why}");
+        let Some(resolved) = resolved else {
+            // A new leader has yet to migrate it. The change will queue it again.
             self.withheld.insert(id);
             return Ok(None);
-        }
-        let assign = v1::Assign {
-            id,
-            generation: resolved.generation.0,
-            work: kv.value.into(),
-            secrets: resolved.values,
-            features: resolved.features,
         };
+        self.track_secrets(&id, resolved.secrets);
+
+        let assign =
+            v1::Assign { id, generation: resolved.generation.0, work: kv.value.into(), secrets: resolved.values };
         if !assign.fits_in_a_message() {
             tracing::warn!(key = kv.key, "an assignment is not sent: with its Secrets it has more than 4 MiB");
             self.withheld.insert(assign.id);
@@ -249,16 +234,11 @@ async fn resolve(objects: &Objects, kv: &KeyValue) -> Result<Option<Resolved>, O
     let work = match Work::from_json(&kv.value) {
         Ok(work) => work,
         Err(error) => {
-            tracing::error!(key = kv.key, %error, "a stored assignment cannot be read");
+            tracing::warn!(key = kv.key, %error, "a stored assignment is not sent until it has been migrated");
             return Ok(None);
         }
     };
-    let mut resolved = Resolved {
-        generation: kv.mod_revision,
-        values: HashMap::new(),
-        secrets: BTreeSet::new(),
-        features: features::needed(&work),
-    };
+    let mut resolved = Resolved { generation: kv.mod_revision, values: HashMap::new(), secrets: BTreeSet::new() };
     if matches!(&work, Work::Paused(paused) if paused.without_secrets) {
         return Ok(Some(resolved));
     }
