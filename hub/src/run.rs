@@ -30,6 +30,7 @@ use fluvial_certs::authority::LEAF_LIFETIME;
 use fluvial_certs::renewal::GRACE_PERIOD;
 pub use fluvial_hub_core::openlineage::LineageServer;
 use fluvial_hub_fleet::splices::Splices;
+use fluvial_hub_fleet::store_migrations::StoreFormat;
 use fluvial_model::kinds::cluster::HubRelay;
 use fluvial_model::memory::MemoryBudget;
 use fluvial_proto::services::GrpcServices;
@@ -167,6 +168,7 @@ pub struct RunningHub {
     record: HubRecord,
     keys: Arc<Keys>,
     store: HubStore,
+    format: StoreFormat,
     objects: Objects,
     liveness: Arc<Liveness>,
     rights: AuthorizationCache,
@@ -227,7 +229,8 @@ impl Hub {
             dir.migrate().await?;
 
             // Create the components, start the server, and then start the background tasks.
-            let foundation = Foundation { record, keys, certificate, dialler, store, clock };
+            let format = StoreFormat::default();
+            let foundation = Foundation { record, keys, certificate, dialler, store, format, clock };
             let components = Components::new(foundation, &dir, config.names.public_addresses, lifetime, config.relay)?;
             let serving =
                 components.serve(listener, config.data_dir, config.certificate_grace_period, config.requests)?;
@@ -252,6 +255,7 @@ struct Foundation {
     certificate: Arc<OwnCertificate>,
     dialler: Dialler,
     store: HubStore,
+    format: StoreFormat,
     clock: SharedClock,
 }
 
@@ -418,6 +422,7 @@ impl Components {
             peers: peers.clone(),
             splices,
             memory,
+            store_format: foundation.format.clone(),
         };
 
         // Start the TLS server in front of all services.
@@ -443,7 +448,7 @@ impl Components {
     /// Starts the background tasks, which completes the start of the hub.
     fn spawn_tasks(self, serving: Serving, options: TaskOptions) -> RunningHub {
         let Self { foundation, context, files, saver, sessions, audit, rights, namespaces, revocations, .. } = self;
-        let Foundation { record, keys, certificate, dialler, store, clock } = foundation;
+        let Foundation { record, keys, certificate, dialler, store, format, clock } = foundation;
         let SessionContext { objects, liveness, secrets, rates, blocks, peers, denied_changed, .. } = context;
         let Serving { server, postgres, routes_state, hook_task } = serving;
         let cancel = CancellationToken::new();
@@ -454,6 +459,8 @@ impl Components {
             tasks.spawn(fluvial_hub_sql::postgres::serve(listener, dialler.credentials.clone(), postgres));
         }
         tasks.spawn(options.tracking);
+        let members = store.clone();
+        tasks.spawn(format.clone().run(objects.store.clone(), move || members.outdated_member()));
         tasks.spawn(revocations.run());
         // No user is served before the rights are loaded, so a hub with a wrong key acknowledges nothing.
         tasks.spawn(after_key_check(keys.clone(), rights.clone().run(objects.store.clone())));
@@ -462,7 +469,7 @@ impl Components {
         tasks.spawn(audit.clone().run());
         tasks.spawn(secrets.run(objects.store.clone()));
         tasks.spawn(rates.run(objects.clone(), clock.clone()));
-        tasks.spawn(recovery::follow(objects.clone(), clock.clone(), self.recovering_tx));
+        tasks.spawn(format.while_current(recovery::follow(objects.clone(), clock.clone(), self.recovering_tx)));
         if objects.store.space().room().is_some() {
             tasks.spawn(fluvial_hub_fleet::peer_space::follow(objects.store.space(), peers.clone()));
         }
@@ -480,18 +487,20 @@ impl Components {
             certificate,
         };
         tasks.spawn(follower.run());
-        tasks.spawn(lead(objects.clone(), clock.clone()));
-        tasks.spawn(run_repairs(blocks.clone(), objects.clone()));
-        tasks.spawn(run_maintenance(blocks, objects.clone()));
+        tasks.spawn(format.while_current(lead(objects.clone(), clock.clone())));
+        tasks.spawn(format.while_current(run_repairs(blocks.clone(), objects.clone())));
+        tasks.spawn(format.while_current(run_maintenance(blocks, objects.clone())));
         if options.indexes_files {
-            // The indexer and the planner watch `cancel` themselves, so they bypass the wrapper in `Tasks::spawn`.
+            // The indexer watches `cancel` itself, so it bypasses the wrapper in `Tasks::spawn`.
             tasks.set.spawn(run_indexer(files, cancel.clone().cancelled_owned().boxed()));
         }
         // The fleet's first hub writes the default roles as part of the store's initial contents.
         if record.first {
-            tasks.spawn(setup::bootstrap_store(objects.clone(), record.clone(), clock.clone()).boxed());
+            tasks.spawn(
+                format.while_current(setup::bootstrap_store(objects.clone(), record.clone(), clock.clone()).boxed()),
+            );
         } else {
-            tasks.spawn(setup::write_default_roles(objects.clone(), clock.clone()).boxed());
+            tasks.spawn(format.while_current(setup::write_default_roles(objects.clone(), clock.clone()).boxed()));
         }
 
         // Start the reports of elections, and the controllers, which act only while this hub leads.
@@ -503,20 +512,21 @@ impl Components {
             needs_resync: Arc::default(),
         };
         if options.only_answers {
-            tasks.spawn(planner::run_liveness(planner_context));
+            tasks.spawn(format.while_current(planner::run_liveness(planner_context)));
         } else if options.plans {
-            tasks.spawn(elections::report(store.clone(), objects.clone(), clock).boxed());
-            tasks.spawn(controllers::run_write_checks(routes_state.clone()));
-            tasks.spawn(controllers::run_orphan_checks(routes_state.clone()));
-            tasks.spawn(controllers::run_version_comparisons(routes_state.clone()));
-            tasks.spawn(controllers::run_health_checks(routes_state));
-            tasks.set.spawn(planner::run(planner_context, cancel.clone()));
+            tasks.spawn(format.while_current(elections::report(store.clone(), objects.clone(), clock).boxed()));
+            tasks.spawn(format.while_current(controllers::run_write_checks(routes_state.clone())));
+            tasks.spawn(format.while_current(controllers::run_orphan_checks(routes_state.clone())));
+            tasks.spawn(format.while_current(controllers::run_version_comparisons(routes_state.clone())));
+            tasks.spawn(format.while_current(controllers::run_health_checks(routes_state)));
+            tasks.spawn(format.while_current(planner::run(planner_context, cancel.clone())));
         }
         tracing::info!(id = record.node_id, address = %server.address(), "hub started");
         RunningHub {
             record,
             keys,
             store,
+            format,
             objects,
             liveness,
             rights,
@@ -636,7 +646,8 @@ impl RunningHub {
         async move {
             const POLL_INTERVAL: Duration = Duration::from_millis(20);
             let ready = async {
-                let is_synced = || self.rights.are_known() && *self.denied_changed.borrow() > 0;
+                let is_synced =
+                    || self.format.is_current() && self.rights.are_known() && *self.denied_changed.borrow() > 0;
                 while setup::is_bootstrapped(&self.objects).await != Some(true) || !is_synced() {
                     tokio::time::sleep(POLL_INTERVAL).await;
                 }

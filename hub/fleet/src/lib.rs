@@ -3,7 +3,7 @@
 //! [`enrol`] admits agents, nodes and hubs, and [`keys`] rotates the fleet's CA and encryption key. [`sessions`] sends
 //! ④ assignments and receives ⑦ reports. [`peers`] reaches other hubs, which share manifests through [`blocks`].
 //! [`data_dir`], [`snapshot`] and [`recovery`] keep and restore a hub's state. [`splices`] connects agents that cannot
-//! reach each other.
+//! reach each other. [`store_migrations`] brings the store to the current format.
 //!
 //! Deliberately absent: the REST API and the planner, which run beside this crate and meet it only in the store.
 
@@ -23,3 +23,4 @@ mod session_registry;
 pub mod sessions;
 pub mod snapshot;
 pub mod splices;
+pub mod store_migrations;

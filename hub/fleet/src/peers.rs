@@ -14,6 +14,7 @@ use bytes::Bytes;
 use fluvial_certs::tls::{ALPN_H2, ALPN_SPLICE};
 use fluvial_certs::{Identity, Reloadable, TrustDomain};
 use fluvial_macros::dyn_async;
+use fluvial_model::compatibility::{HEADER, PROTOCOL};
 use fluvial_model::fleet::key_check::PeerAnswers;
 use fluvial_model::fleet::rotation::SharedKey;
 use fluvial_model::manifest::BlockHash;
@@ -32,7 +33,7 @@ use thiserror::Error;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 use tonic::transport::{Channel, Endpoint};
-use tonic::{Code, Status};
+use tonic::{Code, Request, Status};
 
 /// The connect timeout, including the TLS handshake.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -183,6 +184,13 @@ impl PeerConnector for Dialler {
     }
 }
 
+/// A call to another hub. It states the protocol number, which that hub compares with its own.
+pub fn hub_call<T>(message: T) -> Request<T> {
+    let mut request = Request::new(message);
+    request.metadata_mut().insert(HEADER, PROTOCOL.into());
+    request
+}
+
 /// RPC client for the other hubs.
 pub struct Peers {
     own: u64,
@@ -225,10 +233,10 @@ impl Peers {
     /// Asks another hub for its state.
     ///
     /// # Errors
-    /// If the hub does not answer in time, or is too old for the call.
+    /// If the hub does not answer in time, or uses another protocol.
     pub async fn describe(&self, hub: &Hub) -> Result<v1::HubState, Status> {
         let mut client = self.client(hub).map_err(|error| Status::unavailable(error.to_string()))?;
-        let answer = tokio::time::timeout(DESCRIBE_TIMEOUT, client.describe(v1::DescribeRequest {})).await;
+        let answer = tokio::time::timeout(DESCRIBE_TIMEOUT, client.describe(hub_call(v1::DescribeRequest {}))).await;
         Ok(answer.map_err(|_| Status::deadline_exceeded("the hub does not answer"))??.into_inner())
     }
 
@@ -279,7 +287,7 @@ impl Peers {
         let request = v1::BlockRequest { hash: names.next().unwrap_or_default(), more: names.collect() };
         for hub in self.others() {
             let Ok(mut client) = self.client(&hub) else { continue };
-            match tokio::time::timeout(SHORT, client.get_block(request.clone())).await {
+            match tokio::time::timeout(SHORT, client.get_block(hub_call(request.clone()))).await {
                 Ok(Ok(answer)) => {
                     let v1::Block { data, more, .. } = answer.into_inner();
                     return [vec![data], more].concat();
@@ -297,7 +305,7 @@ impl Peers {
         for hub in self.others() {
             let Ok(mut client) = self.client(&hub) else { continue };
             let request = v1::SharedKeyRequest { key: key.as_str().to_owned(), id: id.to_owned() };
-            match tokio::time::timeout(SHORT, client.get_shared_key(request)).await {
+            match tokio::time::timeout(SHORT, client.get_shared_key(hub_call(request))).await {
                 Ok(Ok(answer)) => return Some(answer.into_inner().secret),
                 Ok(Err(status)) => tracing::debug!(hub = hub.id, %status, "request for a key failed"),
                 Err(_) => tracing::debug!(hub = hub.id, "key request timed out"),
@@ -313,7 +321,9 @@ impl Peers {
         for hub in self.others() {
             let Ok(mut client) = self.client(&hub) else { continue };
             let request = v1::SharedKeyRequest { key: key.as_str().to_owned(), id: id.to_owned() };
-            calls.push(async move { (hub.voter, tokio::time::timeout(SHORT, client.get_shared_key(request)).await) });
+            calls.push(async move {
+                (hub.voter, tokio::time::timeout(SHORT, client.get_shared_key(hub_call(request))).await)
+            });
         }
         let mut answers = PeerAnswers::default();
         for (is_voter, answer) in futures::future::join_all(calls).await {
@@ -359,7 +369,9 @@ impl Peers {
             {
                 let Ok(mut client) = self.client(&hub) else { continue };
                 let request = v1::AskAgentRequest { cluster: cluster.to_owned(), ask: Some(ask.clone()) };
-                calls.push(async move { (hub.id, tokio::time::timeout(timeout, client.ask_agent(request)).await) });
+                calls.push(async move {
+                    (hub.id, tokio::time::timeout(timeout, client.ask_agent(hub_call(request))).await)
+                });
             }
             // A hub that lacks the session, is unavailable or times out is skipped. Any other error ends the search.
             match calls.next().await {
@@ -383,7 +395,7 @@ impl Peers {
     pub async fn send_beats_to_leader(&self, beats: Vec<v1::Beat>) -> Result<(), Status> {
         let Some(leader) = self.others().into_iter().find(|hub| hub.leader) else { return Ok(()) };
         let mut client = self.client(&leader).map_err(|error| Status::unavailable(error.to_string()))?;
-        let result = tokio::time::timeout(SHORT, client.beats(v1::BeatsRequest { beats })).await;
+        let result = tokio::time::timeout(SHORT, client.beats(hub_call(v1::BeatsRequest { beats }))).await;
         result.map_err(|_| Status::deadline_exceeded("the call to the leader timed out"))?.map(|_| ())
     }
 }

@@ -126,6 +126,7 @@ impl RunningHub {
                     // longer report a failure.
                     Ok(()) = failures.changed() => {}
                     reason = self.keys.refused() => return Failure { kind: FailureKind::Broken, reason },
+                    reason = self.format.refused() => return Failure { kind: FailureKind::Broken, reason },
                 }
             }
         }

@@ -79,6 +79,16 @@ impl HubStore {
         }
     }
 
+    /// Says which running hub has an earlier protocol, and would misread a migrated store. Raft replicates nothing to
+    /// such a hub, but etcd serves every hub.
+    pub(super) fn outdated_member(&self) -> Option<String> {
+        match self {
+            Self::Raft(_) => None,
+            #[cfg(feature = "etcd")]
+            Self::Etcd(store) => store.outdated_member(),
+        }
+    }
+
     /// Whether hubs register themselves as members at startup, as with etcd. With Raft, the leader adds them.
     pub(super) fn registers_itself(&self) -> bool {
         !matches!(self, Self::Raft(_))

@@ -6,8 +6,10 @@
 
 use axum::http::{HeaderMap, header};
 use fluvial_certs::Identity;
+use fluvial_model::compatibility;
 use fluvial_model::names::printable;
 use fluvial_proto::METHODS;
+use fluvial_proto::v1::hub_service_server::SERVICE_NAME as HUB;
 use fluvial_proto::v1::peer_service_server::SERVICE_NAME as PEER;
 use fluvial_raft::PEER_METADATA_FROM;
 use thiserror::Error;
@@ -157,6 +159,16 @@ pub fn decide(path: &str, headers: &HeaderMap, identity: Option<&Identity>) -> R
         None => Err(Denial::NoCertificate { family, target: printable(path) }),
         Some(identity) => Err(Denial::Forbidden { family, identity: identity.path(), target: printable(path) }),
     }
+}
+
+/// If the request is a call from a hub with another protocol number, says which hub to upgrade. Raft checks its own
+/// calls.
+pub(super) fn hub_mismatch(path: &str, headers: &HeaderMap) -> Option<String> {
+    if first_segment(path) != HUB {
+        return None;
+    }
+    let number = compatibility::from_header(headers.get(compatibility::HEADER).and_then(|value| value.to_str().ok()));
+    compatibility::mismatch("the called hub", "the calling hub", number)
 }
 
 /// Whether user tokens apply to a request. They are ignored where another credential, or none, is expected.

@@ -14,7 +14,7 @@ use hyper::body::Incoming;
 use jiff::Timestamp;
 use tower::ServiceExt as _;
 
-use super::access::{Denial, Family, decide, is_grpc, precedes_deny_list, takes_token};
+use super::access::{Denial, Family, decide, hub_mismatch, is_grpc, precedes_deny_list, takes_token};
 use super::services::Services;
 use super::{expired, tokens};
 use crate::access::{Bearer, Caller};
@@ -148,9 +148,14 @@ impl RequestHandler {
         if let Some(Err(error)) = verified_certificate.map(|certificate| self.authenticator.denied.check(certificate)) {
             return Err(refusal(family, StatusCode::FORBIDDEN, &error.to_string()).into());
         }
-        // Until the deny list and the rights have been loaded once, only probes and Raft traffic are served.
-        let has_synced =
-            *self.authenticator.denied_changed.borrow() > 0 && (family == Family::Grpc || self.rights.are_known());
+        if let Some(why) = hub_mismatch(request.uri().path(), request.headers()) {
+            return Err(refusal(family, StatusCode::SERVICE_UNAVAILABLE, &why).into());
+        }
+        // Until the store is migrated, and the deny list and the rights have been loaded once, only probes and Raft
+        // traffic are served.
+        let has_synced = self.services.store_format.is_current()
+            && *self.authenticator.denied_changed.borrow() > 0
+            && (family == Family::Grpc || self.rights.are_known());
         if !has_synced {
             if !precedes_deny_list(request.uri().path()) {
                 return Err(starting(family));

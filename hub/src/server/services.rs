@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use fluvial_hub_fleet::splices::Splices;
+use fluvial_hub_fleet::store_migrations::StoreFormat;
 use fluvial_model::memory::MemoryBudget;
 
 use crate::metrics::RequestMetrics;
@@ -20,4 +21,6 @@ pub struct Services {
     pub splices: Arc<Splices>,
     /// The memory budget, against which responses count until their users have read them.
     pub memory: MemoryBudget,
+    /// Only probes and Raft traffic are served unless the store has the current format.
+    pub store_format: StoreFormat,
 }

@@ -14,6 +14,9 @@ pub(crate) struct HubEntry {
     pub id: u64,
     /// The address at which other hubs reach this hub, as `HOST:PORT`.
     pub address: String,
+    /// The hub's protocol number; 0 if it states none.
+    #[serde(default)]
+    pub protocol: u32,
 }
 
 /// The leader, as recorded in etcd.

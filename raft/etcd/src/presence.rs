@@ -10,6 +10,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use fluvial_base::compatibility::PROTOCOL;
 use fluvial_base::store::Revision;
 use fluvial_raft::{Leadership, StoreError};
 use tokio::time::Instant;
@@ -121,7 +122,7 @@ async fn keep_alive(inner: &Inner, lease: i64, deadline: Instant) -> Result<bool
 
 /// Writes this hub's member entry under `lease`. Fails if the hub was removed from the fleet.
 async fn register(inner: &Inner, lease: i64, deadline: Instant) -> Result<(), StoreError> {
-    let entry = HubEntry { id: inner.id, address: inner.address.clone() };
+    let entry = HubEntry { id: inner.id, address: inner.address.clone(), protocol: PROTOCOL };
     let value = serde_json::to_vec(&entry).map_err(StoreError::storage)?;
     let success = vec![put(inner.keys.hub(inner.id), value, lease)];
     let compare = vec![absent(inner.keys.removed(inner.id))];

@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use etcd_client::{GetOptions, TxnResponse};
+use fluvial_base::compatibility::{PROTOCOL, mismatch};
 use fluvial_base::poison::Locked as _;
 use fluvial_base::store::{KeyValue, Revision, Txn, TxnOutcome};
 use fluvial_base::table::Projection;
@@ -130,6 +131,13 @@ impl EtcdStore {
             leader: leader == Some(hub.id),
         };
         meta.hubs.values().map(member).collect()
+    }
+
+    /// If a live hub has an earlier protocol than this one, says which to upgrade.
+    pub fn outdated_member(&self) -> Option<String> {
+        let meta = self.inner.meta.borrow();
+        let hub = meta.hubs.values().find(|hub| hub.protocol < PROTOCOL)?;
+        mismatch("this hub", format!("hub {}", hub.id), hub.protocol)
     }
 
     /// Removes a hub permanently: it loses any leadership and cannot register again.

@@ -178,11 +178,14 @@ async fn shared_key_is_given_only_to_member_hubs() {
     let hub = TestHub::start().await;
     let own = fluvial_certs::Identity::Hub { id: 1 };
     let id = hub.authority.spki_pin().to_hex();
-    let request = |id: &str| SharedKeyRequest { key: "authority".into(), id: id.into() };
+    let request = |id: &str| crate::peers::hub_call(SharedKeyRequest { key: "authority".into(), id: id.into() });
     let mut client = HubServiceClient::new(hub.channel(Some(&own)));
     let given = client.get_shared_key(request(&id)).await.unwrap().into_inner().secret;
     assert!(given.contains("PRIVATE KEY"));
     assert_eq!(client.get_shared_key(request("ab")).await.unwrap_err().code(), Code::NotFound);
+    // A hub that states no protocol number gets nothing.
+    let refused = client.get_shared_key(request(&id).into_inner()).await.unwrap_err();
+    assert!(refused.message().ends_with("upgrade the calling hub"), "{refused}");
     let stranger = fluvial_certs::Identity::Hub { id: 7 };
     let refused = HubServiceClient::new(hub.channel(Some(&stranger))).get_shared_key(request(&id)).await;
     assert_eq!(refused.unwrap_err().code(), Code::PermissionDenied);

@@ -179,7 +179,8 @@ async fn restored_hub_has_all_data_at_higher_revisions_with_new_ids() {
     assert_eq!(refused.code(), Code::PermissionDenied, "{refused}");
     assert!(refused.message().contains("replaced by a restore"), "{refused}");
     let own = Identity::Hub { id: report.record.node_id };
-    HubServiceClient::new(new.channel(Some(&own))).beats(v1::BeatsRequest::default()).await.unwrap();
+    let beats = crate::peers::hub_call(v1::BeatsRequest::default());
+    HubServiceClient::new(new.channel(Some(&own))).beats(beats).await.unwrap();
     new.hub.shutdown().await;
 
     // Another restore raises the revision and epoch again.

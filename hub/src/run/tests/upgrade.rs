@@ -6,6 +6,7 @@ use std::process::Command;
 use axum::http::StatusCode;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use fluvial_hub_fleet::store_migrations::FORMAT_KEY;
 use fluvial_model::causes::chain;
 use fluvial_model::manifest::BlockHash;
 use fluvial_model::store::Revision;
@@ -143,4 +144,15 @@ async fn newer_data_directory_format_fails_with_a_clear_error() {
         let text = chain(&error).to_string();
         assert!(text.contains(what) && text.contains("format 99"), "{text}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_hub_stops_serving_once_its_store_has_a_newer_format() {
+    let hub = TestHub::start().await;
+    hub.put(FORMAT_KEY, b"99".to_vec()).await;
+    let failure = hub.hub.failed().await;
+    assert!(failure.reason.contains("the store has format 99"), "{failure}");
+    let (status, _) = hub.rest(Some(&user()), "GET", "/api/v1/namespaces", Value::Null).await;
+    assert_eq!(status, StatusCode::SERVICE_UNAVAILABLE);
+    hub.hub.shutdown().await;
 }

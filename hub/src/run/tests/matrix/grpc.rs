@@ -85,6 +85,7 @@ fn matrix_covers_every_grpc_method() {
 async fn every_grpc_method_admits_only_its_allowed_callers() {
     let callers = Callers::new().await;
     let cluster_id = callers.hub.hub.record().cluster_id.clone();
+    let protocol = fluvial_model::compatibility::PROTOCOL.to_string();
     let mut wrong = Vec::new();
     for who in TestIdentity::ALL {
         let mut connection = None;
@@ -106,6 +107,7 @@ async fn every_grpc_method_admits_only_its_allowed_callers() {
                 ("fluvial-cluster", cluster_id.as_str()),
                 ("fluvial-from", from),
                 ("fluvial-to", "1"),
+                ("fluvial-protocol", protocol.as_str()),
             ];
             let received = callers.call(&mut connection, who, ("POST", &path(method)), &headers, &[0; 5]).await;
             if received != expected {

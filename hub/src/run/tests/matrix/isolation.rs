@@ -165,7 +165,7 @@ async fn reply_to_another_agents_request_is_ignored() {
     };
     let answer = tokio::spawn(async move {
         let mut client = v1::hub_service_client::HubServiceClient::new(hub_calls);
-        client.ask_agent(question).await.unwrap().into_inner()
+        client.ask_agent(crate::peers::hub_call(question)).await.unwrap().into_inner()
     });
     let ask = loop {
         match asked.next().await.unwrap() {
