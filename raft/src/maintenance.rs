@@ -20,7 +20,7 @@ use crate::catalog::{audit_log, query};
 use crate::consensus::propose;
 use crate::context::Inner;
 use crate::log::LogStore;
-use crate::space::{PeerSpace, Volume};
+use crate::space::Volume;
 use crate::store::StoreError;
 use crate::types::Command;
 
@@ -129,13 +129,12 @@ pub async fn bound_records(inner: Arc<Inner>) {
 /// `retention` with its updated measurements.
 async fn remove_excess(inner: &Inner, mut retention: Retention) -> Result<Retention, StoreError> {
     let space = inner.space.clone();
-    let prunes_audit = all_prune_audit(inner);
     let decision = inner.shared.read_blocking(move |db| {
         let mut commands = Vec::new();
         if let Some(revision) = retention.history_cut(db, &space).map_err(query::failed)? {
             commands.push(v1::Command { kind: Some(Kind::Compact(revision)), prune_audit: 0 });
         }
-        if prunes_audit && let Some(sequence) = retention.audit_cut(db, &space).map_err(query::failed)? {
+        if let Some(sequence) = retention.audit_cut(db, &space).map_err(query::failed)? {
             let checkpoint = audit_log::checkpoint_for(db, sequence).map_err(query::failed)?;
             let txn = Txn { audit: vec![checkpoint], ..Txn::default() };
             commands.push(v1::Command { kind: Some(Kind::Txn(txn.into())), prune_audit: sequence });
@@ -147,18 +146,4 @@ async fn remove_excess(inner: &Inner, mut retention: Retention) -> Result<Retent
         propose::propose(inner, Command(command.encode_to_vec().into())).await?;
     }
     Ok(retention)
-}
-
-/// Whether all nodes can be expected to obey a command to prune the audit log.
-///
-/// A node of an earlier release would keep the records, and its hash chain could later diverge from the others. A node
-/// that does not answer may be of such a release, so it prevents pruning unless space is low.
-fn all_prune_audit(inner: &Inner) -> bool {
-    let membership = inner.membership();
-    let mut others = membership.membership().nodes().filter(|(id, _)| **id != inner.peers.self_id);
-    others.all(|(id, _)| match inner.space.peer(*id) {
-        Some(PeerSpace::Reported(_)) => true,
-        Some(PeerSpace::Silent) => inner.space.is_low(),
-        Some(PeerSpace::Older) | None => false,
-    })
 }

@@ -59,8 +59,6 @@ pub struct NoSpace {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PeerSpace {
     Reported(Room),
-    /// The hub runs a release that does not report its room.
-    Older,
     /// The hub is stopped or unreachable.
     Silent,
 }
@@ -271,11 +269,6 @@ impl Space {
         let mut state = self.state();
         state.peers = peers;
         state.catalog_at_report = self.0.catalog.load(Ordering::Relaxed);
-    }
-
-    /// What the hub `id` last reported about its disk; `None` if it is unknown.
-    pub(crate) fn peer(&self, id: u64) -> Option<PeerSpace> {
-        self.state().peers.get(&id).copied()
     }
 
     /// Whether long reads of the catalog must end, because they keep its write-ahead log from being emptied and that

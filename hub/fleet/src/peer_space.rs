@@ -7,7 +7,6 @@ use std::time::Duration;
 use fluvial_model::health::Machine;
 use fluvial_raft::{PeerSpace, Space};
 use futures::future::{BoxFuture, join_all};
-use tonic::Code;
 
 use crate::peers::{Hub, Peers};
 
@@ -44,17 +43,9 @@ pub fn follow(space: Space, peers: Arc<Peers>) -> BoxFuture<'static, ()> {
     })
 }
 
-/// Asks a hub how much disk space it has left. The result is `Silent` if the hub is unreachable or not ready, and
-/// `Older` if its release does not report space.
+/// Asks a hub how much disk space it has left. The result is `Silent` if the hub is unreachable or not ready.
 async fn ask(peers: &Peers, hub: &Hub) -> PeerSpace {
-    match peers.describe(hub).await {
-        Ok(state) => match serde_json::from_slice::<Machine>(&state.machine).ok().and_then(|machine| machine.room) {
-            None => PeerSpace::Older,
-            Some(room) if state.is_ready => PeerSpace::Reported(room),
-            Some(_) => PeerSpace::Silent,
-        },
-        // An older hub has no access rule for this call, and therefore refuses it.
-        Err(status) if status.code() == Code::PermissionDenied => PeerSpace::Older,
-        Err(_) => PeerSpace::Silent,
-    }
+    let state = peers.describe(hub).await.ok().filter(|state| state.is_ready);
+    let machine = state.and_then(|state| serde_json::from_slice::<Machine>(&state.machine).ok());
+    machine.and_then(|machine| machine.room).map_or(PeerSpace::Silent, PeerSpace::Reported)
 }

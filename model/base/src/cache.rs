@@ -113,7 +113,7 @@ pub struct CacheReport {
     pub engine: String,
     pub phase: CachePhase,
     pub root: String,
-    /// A hash of the set of assigned paths that the phase and the totals describe. Older agents leave it empty.
+    /// A hash of the set of assigned paths that the phase and the totals describe.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub paths_digest: String,
     pub cached_bytes: u64,

@@ -28,5 +28,5 @@ pub mod usage;
 // The folders group the files by subject. Users of these modules need not know the groups.
 pub use self::copies::{account, archive, claim, copy_options, file_report, modes, own_names, storage_check, transfer};
 pub use self::helpers::{backoff, poison, proxy, quoting, text, yaml};
-pub use self::reporting::{causes, health, old_messages, problem, reason};
+pub use self::reporting::{causes, health, problem, reason};
 pub use self::storage::{backends, command_environment, folder_access, place, source_filter};

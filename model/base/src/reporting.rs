@@ -2,6 +2,5 @@
 
 pub mod causes;
 pub mod health;
-pub mod old_messages;
 pub mod problem;
 pub mod reason;

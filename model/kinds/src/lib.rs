@@ -24,7 +24,6 @@ mod sources;
 mod status;
 pub mod substitution;
 mod tenancy;
-pub mod tolerant;
 pub mod uri;
 pub mod usage;
 

@@ -55,7 +55,7 @@ const MAX_URI: usize = 1024;
 pub fn is_reserved_scheme(scheme: &str) -> bool {
     // Earlier releases did not know the alias `az`, so stored mounts may use it in an engine's syntax, or as a host
     // name.
-    scheme != "az" && backends::find(scheme).is_some_and(|backend| !backend.is_shared_with_engines())
+    scheme != "az" && backends::find(scheme).is_some_and(|backend| !backend.is_shared_with_engines)
 }
 
 /// Removes the user, password, query and fragment from a location of any scheme, so that a message can quote it.

@@ -358,7 +358,7 @@ fn mounting(inputs: &Inputs<'_>, mut status: DataProcessStatus) -> Plan {
         .collect();
     let is_overdue = status.operation.started_time.is_some_and(|time| inputs.now.duration_since(time) > DATASET_WAIT);
     let has_failed = |mount: &DatasetMountStatus| {
-        mount.phase == DatasetMountPhase::Failed || (is_overdue && mount.effective_reason() == Reason::DatasetNotFound)
+        mount.phase == DatasetMountPhase::Failed || (is_overdue && mount.reason == Reason::DatasetNotFound)
     };
     if let Some((dataset, failed_mount)) = mount_statuses.iter().find(|(_, mount_status)| has_failed(mount_status)) {
         let message = format!("dataset {dataset} cannot be mounted: {}", failed_mount.message);

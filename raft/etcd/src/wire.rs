@@ -40,7 +40,7 @@ pub(crate) enum Key<'a> {
     Compacted,
     Hub(u64),
     Leader,
-    /// A key that this release does not know, written by a newer release.
+    /// Any other key, such as the mark of a removed hub.
     Other,
 }
 

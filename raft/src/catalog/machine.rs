@@ -299,7 +299,7 @@ fn apply_command(
     use v1::command::Kind;
     let (kind, prune_audit) = match v1::Command::decode(command) {
         Ok(v1::Command { kind: Some(kind), prune_audit }) => (kind, prune_audit),
-        // The command comes from a newer release. All replicas of this release refuse it in the same way.
+        // All replicas refuse a command that they cannot read in the same way.
         Ok(v1::Command { kind: None, .. }) => {
             return Ok(Applied::Malformed { reason: "unknown kind of command".into() });
         }

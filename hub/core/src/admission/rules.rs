@@ -1,7 +1,7 @@
 //! ① Checks whether a new or changed CopyRule weakens the protection of its datasets.
 //!
-//! A rule may shorten the retention of existing restore points only by setting `keep` explicitly. A manifest or an
-//! older client may omit that field without intending to shorten anything.
+//! A rule may shorten the retention of existing restore points only by setting `keep` explicitly. A manifest may
+//! omit that field without intending to shorten anything.
 
 use std::collections::BTreeMap;
 

@@ -16,8 +16,7 @@ use secrecy::SecretString;
 use serde::Deserialize;
 use thiserror::Error;
 
-/// The prefix of a reusable token's stored hash. Because of it, an older hub finds no matching hash and refuses the
-/// token, instead of treating it as a token without a cluster.
+/// The prefix of a reusable token's stored hash.
 pub(super) const REUSABLE: &str = "reusable:";
 
 /// Why a token could not be created.

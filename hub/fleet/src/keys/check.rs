@@ -3,7 +3,7 @@
 //! The store names the fleet's key in the record of a rotation, or else at [`key_id_key`]. Where it does neither, the
 //! hub asks the other hubs and tries the stored Secrets, and [`judge`] decides.
 //!
-//! Hubs of earlier releases rotate keys and restore snapshots without updating the recorded key id. The id is therefore
+//! A stored key id may be outdated: earlier releases kept it when they rotated keys or restored a snapshot. So it is
 //! trusted only in the Raft cluster that recorded it, and only until a hub reports on a rotation. After that, the id is
 //! determined and recorded again.
 

@@ -158,7 +158,7 @@ impl Account {
     }
 
     /// Builds an account from the number of `equal` entries and a report with one row for every other entry. A
-    /// comparison yields only these two things, and agents of earlier releases send nothing more about a pass.
+    /// comparison yields only these two things, and the reports that earlier releases stored have nothing more.
     pub fn of_report(equal: u64, report: &Summary) -> Self {
         let mut account = Self {
             equal,

@@ -169,8 +169,7 @@ pub fn write<E: std::error::Error + 'static>(
     Ok(Some(Summary { rows_root: rows.finish()?.to_string(), causes: causes.gravest(), ..summary }))
 }
 
-/// The rows of a report, in the order in which they were written. They are returned as JSON text, so that reasons from
-/// later releases are passed on unchanged.
+/// The rows of a report, in the order in which they were written. Each is a line of JSON.
 pub fn read<G: Fn(&BlockHash) -> Option<Bytes>>(root: Root, get: G) -> impl Iterator<Item = Result<String, ReadError>> {
     let mut pieces = pieces(root, get);
     let mut text = String::new();

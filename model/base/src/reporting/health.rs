@@ -28,7 +28,7 @@ pub struct Machine {
     /// Whether the process has FUSE and root privileges. `None` if it serves no mounts.
     pub mounts: Option<Mounts>,
     pub disks: Vec<Disk>,
-    /// How much new data a hub's disk can take. Agents, nodes and the hubs of earlier releases do not report it.
+    /// How much new data a hub's disk can take. Agents and nodes do not report it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub room: Option<Room>,
     /// For a hub: the datasets that have a version whose manifest it lacks and cannot fetch. At most 100 are named.
@@ -66,7 +66,7 @@ pub struct Disk {
     pub available_bytes: u64,
     pub size_bytes: u64,
     pub available_inodes: u64,
-    /// The total number of inodes; 0 if the file system sets no limit, or the process is too old to report it.
+    /// The total number of inodes; 0 if the file system sets no limit.
     pub inodes: u64,
 }
 
@@ -274,12 +274,7 @@ impl Machine {
             findings.add(Severity::Warning, "proxy", format!("it cannot connect to {failure}"), advice);
         }
         for node in &self.silent_nodes {
-            findings.add(
-                Severity::Warning,
-                "nodes",
-                format!("node {node} did not answer"),
-                "upgrade it if it is older; else see its log",
-            );
+            findings.add(Severity::Warning, "nodes", format!("node {node} did not answer"), "see its log");
         }
         for (node, since) in &self.disconnected_nodes {
             let advice = "start its agent; if you removed the node, this warning ends after a day";

@@ -18,8 +18,7 @@ macro_rules! reasons {
             #[default]
             Unset,
             $($(#[$doc])* $name,)*
-            /// A reason from a later release, from Kubernetes or from Fluid. Create it with `From`, which recognises
-            /// the known names.
+            /// A reason from Kubernetes or from Fluid. Create it with `From`, which recognises the known names.
             Other(Box<str>),
         }
 
@@ -304,7 +303,7 @@ impl Serialize for Reason {
     }
 }
 
-/// The schema is that of any string, so that a CRD accepts the reasons of later releases.
+/// The schema is that of any string, so that a CRD accepts the reasons of Kubernetes and Fluid.
 impl JsonSchema for Reason {
     fn inline_schema() -> bool {
         true

@@ -1,6 +1,6 @@
 //! The table of storage backends: one row for each URI scheme, with its options and capabilities.
 //!
-//! Admission, the transfer crate, feature negotiation, error messages and help texts all read it. See
+//! Admission, the transfer crate, error messages and help texts all read it. See
 //! `docs/extending.md`.
 
 mod capabilities;

@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum FolderAccess {
-    /// An administrator may access every path. This value is never serialized, so assignments from earlier releases get
-    /// it too.
+    /// An administrator may access every path. This value is never serialized, so stored assignments without the field
+    /// get it too.
     #[default]
     Unrestricted,
     /// A user who is granted every folder may access all paths except data directories, cache tiers, and the keys and

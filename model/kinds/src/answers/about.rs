@@ -53,7 +53,6 @@ pub enum Availability {
     /// The caller may not read the files.
     Forbidden,
     #[default]
-    #[serde(other)]
     Unavailable,
 }
 

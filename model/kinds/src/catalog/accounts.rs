@@ -61,7 +61,6 @@ pub struct CopyName {
 pub struct EntryRow {
     pub copy: Arc<CopyName>,
     pub path: String,
-    /// The reason as text, since it may be one of a later release.
     pub reason: String,
     pub message: String,
 }

@@ -92,7 +92,7 @@ fn aliases() -> impl Iterator<Item = &'static str> {
 }
 
 /// A secret option of a repository that holds the untrimmed text of its password file, because the repository may have
-/// been encrypted with that text. The dot in the name makes the S3 backend of an older agent ignore the option.
+/// been encrypted with that text. The dot in the name makes the S3 backend ignore the option.
 pub const UNTRIMMED_PASSWORD: &str = "password.untrimmed";
 
 /// Whether `key` is a dotted name that no backend reads. It cannot be refused, because an external engine may know it.

@@ -69,7 +69,7 @@ fn refused_option(location: &Value, spec: &Value) -> Option<String> {
 /// A warning if only an external engine can mount a source, because its mount point has the scheme of one of Fluvial's
 /// backends but another syntax.
 fn left_to_engines(mount_point: &str) -> Option<String> {
-    if !backends::of_uri(mount_point)?.is_shared_with_engines() {
+    if !backends::of_uri(mount_point)?.is_shared_with_engines {
         return None;
     }
     let error = Uri::parse(mount_point).err()?;

@@ -44,7 +44,7 @@ pub enum FileReason {
 }
 
 impl FileReason {
-    /// The reason with this name. `None` for a reason of a later release.
+    /// The reason with this name, if there is one.
     pub fn named(name: &str) -> Option<Self> {
         serde_json::from_value(name.into()).ok()
     }

@@ -20,8 +20,8 @@ pub struct Backend {
     /// The options that the backend reads. They come in groups so that several rows can share them.
     pub(super) option_groups: &'static [&'static [BackendOption]],
     pub other_options: OtherOptions,
-    /// The feature that an agent reports if it supports the scheme; `None` if all agents support it.
-    pub feature: Option<&'static str>,
+    /// Whether a mount of this scheme may also use an external cache engine's own syntax.
+    pub is_shared_with_engines: bool,
     /// `None` unless the backend is an object store.
     pub store: Option<Store>,
 }
@@ -39,9 +39,6 @@ pub struct Store {
     pub permissions: Permissions,
     /// Whether unfinished uploads can be found without their ids.
     pub finds_uploads: bool,
-    /// Whether this store's support for the option `storage_class` is recent, so that an agent without the feature
-    /// `archives` ignores the option.
-    pub has_recent_classes: bool,
     /// Whether a restore moves an object out of the archive, in place of making a temporary copy.
     pub restores_in_place: bool,
     /// Whether the store has checksums of whole objects, which can verify a server-side copy.
@@ -178,14 +175,6 @@ impl Backend {
     /// Whether the backend accepts the option `credentials=agent`.
     pub fn takes_agent_credentials(&self) -> bool {
         self.option("credentials").is_some()
-    }
-
-    /// Whether a mount of this scheme may also use an external cache engine's own syntax.
-    ///
-    /// That holds for the schemes that were added later, which are those with a `feature`, because earlier releases
-    /// passed them on to the engines.
-    pub fn is_shared_with_engines(&self) -> bool {
-        self.feature.is_some()
     }
 
     /// Whether the text between `://` and `@` is a harmless part of the location, such as a bucket or user name, rather

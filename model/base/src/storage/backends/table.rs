@@ -107,7 +107,7 @@ pub const FILE: Backend = Backend {
     capabilities: Capabilities { content_tags: ContentTags::All, is_local: true, ..Capabilities::TREE },
     option_groups: &[&[plain("skip_unsupported"), plain(FILE_NAME_OPTION)]],
     other_options: OtherOptions::Ignored,
-    feature: None,
+    is_shared_with_engines: false,
     store: None,
 };
 
@@ -131,7 +131,7 @@ pub const S3: Backend = Backend {
     capabilities: Capabilities { content_tags: ContentTags::Md5, ..Capabilities::OBJECTS },
     option_groups: &[S3_PROTOCOL, ROLES, TLS, &[server(QUEUE_OPTION)], ENVIRONMENT],
     other_options: FOR_OTHERS,
-    feature: None,
+    is_shared_with_engines: false,
     store: Some(Store {
         api: Api::S3 { vendor_domain: None },
         provider: providers::AWS,
@@ -139,7 +139,6 @@ pub const S3: Backend = Backend {
         default_server: DefaultServer::Host(AWS_SERVER),
         permissions: Permissions::S3,
         finds_uploads: true,
-        has_recent_classes: false,
         restores_in_place: false,
         proves_copies: true,
     }),
@@ -152,7 +151,7 @@ pub const COS: Backend = Backend {
     form: "cos://BUCKET/PREFIX",
     writes: Writes::Files,
     option_groups: &[S3_PROTOCOL, TLS],
-    feature: Some("scheme-cos"),
+    is_shared_with_engines: true,
     store: Some(Store {
         api: Api::S3 { vendor_domain: Some(".myqcloud.com") },
         provider: providers::TENCENT,
@@ -160,7 +159,6 @@ pub const COS: Backend = Backend {
         default_server: DefaultServer::Regional,
         permissions: Permissions::LikeS3,
         finds_uploads: true,
-        has_recent_classes: false,
         restores_in_place: false,
         proves_copies: true,
     }),
@@ -171,7 +169,7 @@ pub const COS: Backend = Backend {
 pub const OBS: Backend = Backend {
     scheme: "obs",
     form: "obs://BUCKET/PREFIX",
-    feature: Some("scheme-obs"),
+    is_shared_with_engines: true,
     store: Some(Store {
         api: Api::S3 { vendor_domain: Some(".myhuaweicloud.com") },
         provider: providers::HUAWEI,
@@ -179,7 +177,6 @@ pub const OBS: Backend = Backend {
         default_server: DefaultServer::Regional,
         permissions: Permissions::LikeS3,
         finds_uploads: true,
-        has_recent_classes: false,
         restores_in_place: false,
         proves_copies: true,
     }),
@@ -210,7 +207,7 @@ pub const OSS: Backend = Backend {
         ENVIRONMENT,
     ],
     other_options: OtherOptions::Refused,
-    feature: None,
+    is_shared_with_engines: false,
     store: Some(Store {
         api: Api::Oss,
         provider: providers::ALIBABA,
@@ -218,7 +215,6 @@ pub const OSS: Backend = Backend {
         default_server: DefaultServer::Regional,
         permissions: Permissions::Alibaba,
         finds_uploads: true,
-        has_recent_classes: true,
         restores_in_place: false,
         proves_copies: true,
     }),
@@ -248,7 +244,7 @@ pub const GS: Backend = Backend {
         ENVIRONMENT,
     ],
     other_options: OtherOptions::Refused,
-    feature: None,
+    is_shared_with_engines: false,
     store: Some(Store {
         api: Api::Gcs,
         provider: providers::GOOGLE,
@@ -256,7 +252,6 @@ pub const GS: Backend = Backend {
         default_server: DefaultServer::Host(GOOGLE_SERVER),
         permissions: Permissions::Google,
         finds_uploads: true,
-        has_recent_classes: true,
         restores_in_place: false,
         proves_copies: true,
     }),
@@ -290,7 +285,7 @@ pub const AZBLOB: Backend = Backend {
         ENVIRONMENT,
     ],
     other_options: OtherOptions::Refused,
-    feature: None,
+    is_shared_with_engines: false,
     store: Some(Store {
         api: Api::AzureBlob,
         provider: providers::AZURE,
@@ -298,7 +293,6 @@ pub const AZBLOB: Backend = Backend {
         default_server: DefaultServer::OfAccount(AZURE_DOMAIN),
         permissions: Permissions::Azure,
         finds_uploads: false,
-        has_recent_classes: true,
         restores_in_place: true,
         proves_copies: false,
     }),
@@ -310,7 +304,7 @@ pub const ABFS: Backend = Backend {
     aliases: &["abfs"],
     form: "abfss://CONTAINER@ACCOUNT.dfs.core.windows.net/PREFIX",
     authority: Authority::BucketAtHost(CONTAINER),
-    feature: Some("scheme-abfs"),
+    is_shared_with_engines: true,
     ..AZBLOB
 };
 
@@ -332,7 +326,7 @@ pub const SFTP: Backend = Backend {
         plain(FILE_NAME_OPTION),
     ]],
     other_options: FOR_OTHERS,
-    feature: Some("scheme-sftp"),
+    is_shared_with_engines: true,
     store: None,
 };
 
@@ -346,7 +340,7 @@ pub const HF: Backend = Backend {
     capabilities: Capabilities { content_tags: ContentTags::All, ..Capabilities::TREE },
     option_groups: &[&[server("endpoint"), secret_everywhere("token")], TLS],
     other_options: FOR_OTHERS,
-    feature: Some("scheme-hf"),
+    is_shared_with_engines: true,
     store: None,
 };
 
@@ -360,7 +354,7 @@ pub const WEBHDFS: Backend = Backend {
     capabilities: Capabilities::TREE,
     option_groups: &[&[server("endpoint"), plain("user_name"), secret_everywhere("delegation")], TLS],
     other_options: OtherOptions::Ignored,
-    feature: None,
+    is_shared_with_engines: false,
     store: None,
 };
 
@@ -374,7 +368,7 @@ pub const HTTPS: Backend = Backend {
     capabilities: Capabilities::TREE,
     option_groups: &[&[plain("username"), secret_everywhere("password"), secret_everywhere("token")], TLS],
     other_options: OtherOptions::Ignored,
-    feature: None,
+    is_shared_with_engines: false,
     store: None,
 };
 

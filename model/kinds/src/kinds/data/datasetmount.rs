@@ -1,6 +1,5 @@
 //! ①⑥ DatasetMount: a dataset as a directory of a member's machine.
 
-use fluvial_base::old_messages;
 use fluvial_base::owner::Owner;
 use fluvial_base::reason::Reason;
 use schemars::JsonSchema;
@@ -109,13 +108,6 @@ pub struct DatasetMountStatus {
     /// What the mount waits for, why it failed, or why it does not use passthrough.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub message: String,
-}
-
-impl DatasetMountStatus {
-    /// The reason of the status. Older hubs stored no reason, so it is then derived from the message.
-    pub fn effective_reason(&self) -> Reason {
-        if self.reason.is_unset() { old_messages::mount_reason(&self.message) } else { self.reason.clone() }
-    }
 }
 
 /// Linux's `PATH_MAX`, without the terminating NUL.

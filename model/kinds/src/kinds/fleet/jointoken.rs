@@ -31,8 +31,7 @@ pub struct JoinTokenSpec {
     /// Makes the token reusable: any cluster that the policy allows may register with it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub policy: Option<JoinPolicy>,
-    /// The SHA-256 hash of the token's secret part, in hex. For a reusable token the hash has a prefix, so that older
-    /// hubs refuse the token.
+    /// The SHA-256 hash of the token's secret part, in hex. For a reusable token the hash has a prefix.
     pub secret_hash: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<crate::schema::Time>")]

@@ -195,8 +195,7 @@ pub struct JobVolume {
 pub enum VolumeMode {
     /// The process sees no changes.
     Pinned,
-    /// The process sees all changes, because an external engine or an older agent serves the dataset. A new version
-    /// fails the process.
+    /// The process sees all changes, because an external engine serves the dataset. A new version fails the process.
     #[default]
     Following,
     /// The process sees all changes, because it works directly on the sources.

@@ -162,7 +162,7 @@ impl<'a> Resolver<'a> {
     /// refusal.
     fn mount(&mut self, mount: &DatasetMount) -> Pin {
         let status = mount.status.clone().unwrap_or_default();
-        if let reason @ (Reason::NoSuchVersion | Reason::VersionGone) = status.effective_reason() {
+        if let reason @ (Reason::NoSuchVersion | Reason::VersionGone) = status.reason {
             return Err(Refusal::NoVersion(reason, status.message));
         }
         let version = self.version(&mount.spec.version, status.version)?;

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use anyhow::{Context as _, Result, bail};
 use clap::Args;
-use fluvial_base::backends::{self, Backend};
+use fluvial_base::backends;
 use fluvial_kinds::kinds::Mount;
 use fluvial_kinds::uri::{Uri, UriError, redacted};
 
@@ -99,7 +99,7 @@ fn parse_source(text: &str) -> Result<Mount> {
     // Refuse a URI with a query or credentials here. The hub would refuse it too, but its error would quote the path
     // and name derived from the URI, which may contain a secret.
     if let Err(error @ (UriError::Query(_) | UriError::Credentials(_))) = Uri::parse(&mount_point)
-        && !backends::of_uri(&mount_point).is_some_and(Backend::is_shared_with_engines)
+        && !backends::of_uri(&mount_point).is_some_and(|backend| backend.is_shared_with_engines)
     {
         return Err(error).context("--source");
     }

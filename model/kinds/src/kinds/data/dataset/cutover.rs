@@ -51,7 +51,7 @@ pub struct OldSources {
 #[serde(default)]
 pub struct LeftOutEntries {
     pub count: u64,
-    /// A hash of the entries. It is empty if there are none, or if the agent was too old to compute it.
+    /// A hash of the entries. It is empty if there are none, or if an earlier release stored the cutover.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub hash: String,
 }
