@@ -81,7 +81,7 @@ fn a_filtered_snapshot_is_the_same_in_mounts_backups_and_relayed_copies() {
 //   not compare contents for lack of digests. With `--exit-code`, it exits with 1 if there are differences, and with 2
 //   if it fails.
 // - A dataset with patterns can only be mounted read-only, and an external engine does not serve it.
-// - An option that has no effect on a folder causes a warning.
+// - An option that has no effect on a folder is refused.
 // - The syntax is that of `.gitignore` (`name`, `/name`, `name/`, `**`, `!name`), with `{a,b}` for alternatives.
 //   Comments, empty patterns and malformed patterns are refused.
 #[test]
@@ -99,10 +99,11 @@ fn mistakes_are_named_and_diff_says_what_it_compared() {
         says(1, &format!("{create} bad --exclude={pattern}"), "spec.mounts[0].exclude");
     }
     says(
-        0,
+        1,
         &format!("{create} all --option exclude=*.tmp"),
         "option `exclude` has no effect on a folder: use --exclude",
     );
+    run(api, 0, &format!("{create} all"));
     says(0, &format!("{create} some --exclude *.tmp --access-mode ReadWriteMany"), "can only be mounted read-only");
     says(1, &format!("mount some {top}/mounted --detach"), "--read-only");
     says(0, "dataset diff all some", "- b.tmp");

@@ -22,9 +22,10 @@ use fluvial_hub_core::stored::{MAX_ATTEMPTS, too_busy};
 use fluvial_hub_core::unreadable;
 use fluvial_kinds::access::RBAC_GROUP;
 use fluvial_kinds::kinds::copyrule::RETRY_REQUESTED;
-use fluvial_kinds::kinds::{CopyRule, Storage};
+use fluvial_kinds::kinds::{BackupRepository, CopyRule, Dataset, Storage};
 use fluvial_kinds::names::printable;
-use fluvial_kinds::resource::{Scope, Writers};
+use fluvial_kinds::resource::{Resource as _, Scope, Writers};
+use fluvial_kinds::source_warnings;
 use fluvial_raft::Consistency;
 use http::header::WARNING;
 use http::request::Parts;
@@ -91,7 +92,16 @@ fn match_url(target: &Target, object: &mut Value) -> Result<(), ApiError> {
 
 /// Validates an object, or its update from `old`, and converts a failure into an API error that names the object.
 fn validate(target: &Target, name: &str, object: &Value, old: Option<&Value>) -> Result<(), ApiError> {
-    admission::validate(target.kind, object, old).map_err(|error| refused(Subject::new(&target.kind.info, name), error))
+    let info = &target.kind.info;
+    admission::validate(target.kind, object, old).map_err(|error| refused(Subject::new(info, name), error))?;
+    // These checks are only for requests. An adopted dataset has a stored spec, and a cluster's may be meant for Fluid.
+    if [Dataset::INFO.kind, Storage::INFO.kind, BackupRepository::INFO.kind].contains(&info.kind) {
+        let errors = source_warnings::refusals(&object["spec"], old.map(|old| &old["spec"]));
+        if !errors.is_empty() {
+            return Err(ApiError::Invalid { subject: Subject::new(info, name), errors });
+        }
+    }
+    Ok(())
 }
 
 /// Adds a `Warning` header for each warning.

@@ -59,8 +59,8 @@ pub fn translate(flags: &[Flag]) -> Result<Translation, String> {
     if flags.iter().any(|flag| flag.pattern().starts_with('!')) {
         return Ok(Translation { filter: as_lists(flags), warning: None });
     } else if !has_both_kinds {
-        let warning = flags.iter().find_map(|flag| other_syntax(flag).or_else(|| excludes_less(flag)));
-        return Ok(Translation { filter: as_lists(flags), warning });
+        flags.iter().try_for_each(refuse_ambiguous_exclusion)?;
+        return Ok(Translation { filter: as_lists(flags), warning: flags.iter().find_map(other_syntax) });
     }
 
     // Both kinds of flags are present. The position of `--exclude '*'` tells whose rules apply: the AWS CLI's if it is
@@ -96,21 +96,20 @@ fn other_syntax(flag: &Flag) -> Option<String> {
     Some(format!("in {flag}, unlike in rsync and the AWS CLI, {difference}"))
 }
 
-/// A warning if an `--exclude` such as `a/b` matches only at the top of the source, whereas rsync matches it at any
-/// depth. Fluvial has always accepted such a pattern, so it is not refused.
-fn excludes_less(flag: &Flag) -> Option<String> {
+/// Refuses an `--exclude` such as `a/b`, which matches only at the top in a `.gitignore`, but at any depth in rsync.
+fn refuse_ambiguous_exclusion(flag: &Flag) -> Result<(), String> {
     let pattern = flag.pattern();
-    // No warning is needed if the start of the pattern already says where it matches.
+    // The meaning is clear if the start of the pattern already says where it matches.
     if flag.is_include() || !is_anchored(pattern) || pattern.starts_with(['/', '*']) || pattern.starts_with("./") {
-        return None;
+        return Ok(());
     }
     let shown = crate::names::printable(pattern);
     // A final star makes no difference, because it also matches a directory with all that is in it.
     let has_inner_star = pattern.trim_end_matches(['*', '/']).replace("**", "").contains('*');
     let stars = if has_inner_star { "; unlike in the AWS CLI, only ** matches a slash" } else { "" };
-    Some(format!(
-        "{flag} matches only at the top of the source, unlike in rsync: write '**/{shown}' for any depth, or '/{shown}' \
-         for the top{stars}"
+    Err(format!(
+        "{flag} is ambiguous, because rsync matches it at any depth and a .gitignore only at the top: write \
+         '**/{shown}' for any depth, or '/{shown}' for the top{stars}"
     ))
 }
 
@@ -267,23 +266,24 @@ mod tests {
         Ok(FILES.split(' ').filter(|file| !matcher.skips(file, false)).collect::<Vec<_>>().join(" "))
     }
 
-    // An `--exclude` such as `cache/*` or `a/*.log` gets a warning, because the two tools disagree on it. It matches
+    // An `--exclude` such as `cache/*` or `a/*.log` is refused, because the two tools disagree on it. It matches
     // only at the top, unlike in rsync, and its `*` matches no slash, unlike in the AWS CLI. Write `/cache/*`,
-    // `**/cache/*` or `/a/**/*.log`. So does a pattern with braces, which list alternatives here, with a final space,
-    // or with `**` inside a name.
+    // `**/cache/*` or `/a/**/*.log`. A pattern with braces, which list alternatives here, with a final space,
+    // or with `**` inside a name gets a warning.
     #[test]
-    fn an_exclusion_that_another_tool_reads_more_widely_gets_a_warning() {
+    fn an_exclusion_that_another_tool_reads_more_widely_is_refused_or_gets_a_warning() {
+        let refusal = |pattern: &str| translate(&[Flag::Exclude(pattern.to_owned())]).unwrap_err();
         let warning = |pattern: &str| translate(&[Flag::Exclude(pattern.to_owned())]).unwrap().warning;
         for clear in ["*.log", "cache", "cache/", "/cache/*", "**/cache/*", "*/cache/*", "\\{a\\}", "a\\ "] {
             assert_eq!(warning(clear), None);
         }
         for pattern in ["cache/*", "logs/2.log", "a/**/*"] {
-            assert!(warning(pattern).unwrap().ends_with(&format!("or '/{pattern}' for the top")));
+            assert!(refusal(pattern).ends_with(&format!("or '/{pattern}' for the top")));
         }
         for (pattern, difference) in [("{a,b}", "braces"), ("a ", "a final space"), ("a**log", "inside a name")] {
             assert!(warning(pattern).unwrap().contains(difference), "{pattern}");
         }
-        assert!(warning("a/*.log").unwrap().ends_with("only ** matches a slash"));
+        assert!(refusal("a/*.log").ends_with("only ** matches a slash"));
     }
 
     // Promise: locations/filter-order

@@ -1,42 +1,67 @@
-//! ③ Finds settings of a location that are valid but do not do what their author is likely to expect.
-
-use std::collections::BTreeSet;
+//! ③ Finds settings of a location that cannot work, or do not do what their author is likely to expect.
 
 use fluvial_base::backends;
 use serde_json::Value;
 
-use crate::dialect::{MAX_WARNINGS, UNTRIMMED_PASSWORD, is_ignored, translate};
+use crate::dialect::{MAX_WARNINGS, translate};
+use crate::field::{FieldErrors, Path};
 use crate::names::printable;
 use crate::uri::Uri;
 
 /// Kubernetes' access modes.
 const ACCESS_MODES: [&str; 4] = ["ReadOnlyMany", "ReadWriteMany", "ReadWriteOnce", "ReadWriteOncePod"];
 
+/// Returns the options and access modes of `spec` that cannot work, except those that the stored spec `old` has too.
+/// `spec` is that of a Dataset, Storage or BackupRepository.
+pub fn refusals(spec: &Value, old: Option<&Value>) -> FieldErrors {
+    let stored = old.map(mistakes).unwrap_or_default();
+    let mut errors = FieldErrors::default();
+    for (path, why) in mistakes(spec) {
+        if errors.0.len() < MAX_WARNINGS && stored.iter().all(|(_, stored_why)| *stored_why != why) {
+            errors.push(&path, why);
+        }
+    }
+    errors
+}
+
+/// The options that a folder ignores or a backend refuses, and the unknown access modes, each with its field.
+fn mistakes(spec: &Value) -> Vec<(Path, String)> {
+    let root = Path::root("spec");
+    let mounts = || items(&spec["mounts"]);
+    let mut found = Vec::new();
+    let locations = mounts().enumerate().map(|(index, mount)| (root.key("mounts").index(index), mount));
+    for (path, location) in locations.chain([(root.clone(), spec)]) {
+        let mut reasons = Vec::new();
+        if is_folder(location) {
+            reasons.extend(option_names(&location["options"], &location["encryptOptions"]).filter_map(unused_option));
+        } else if !may_be_for_engine(location) {
+            reasons = refused_options(location, spec);
+        }
+        found.extend(reasons.into_iter().map(|why| (path.key("options"), why)));
+    }
+    // Shared options are unused only if every source is a folder.
+    if mounts().next().is_some() && mounts().all(is_folder) {
+        let unused = option_names(&spec["sharedOptions"], &spec["sharedEncryptOptions"]).filter_map(unused_option);
+        found.extend(unused.map(|why| (root.key("sharedOptions"), why)));
+    }
+    for mode in items(&spec["accessModes"]).filter_map(Value::as_str).filter(|mode| !ACCESS_MODES.contains(mode)) {
+        let why = format!("access mode `{}` is not known: use {}", printable(mode), ACCESS_MODES.join(", "));
+        found.push((root.key("accessModes"), why));
+    }
+    found
+}
+
 /// Returns warnings about settings that are valid but have no effect or a surprising one. `spec` is that of a Dataset,
 /// Storage or BackupRepository.
 pub fn warnings(spec: &Value) -> Vec<String> {
     let mounts = || items(&spec["mounts"]);
 
-    // Warn about options that folders ignore. Shared options count only if every source is a folder.
-    let mut unused_options = BTreeSet::new();
-    for folder in mounts().chain([spec]).filter(|location| is_folder(location)) {
-        unused_options.extend(option_names(&folder["options"], &folder["encryptOptions"]));
-    }
-    if mounts().next().is_some() && mounts().all(is_folder) {
-        unused_options.extend(option_names(&spec["sharedOptions"], &spec["sharedEncryptOptions"]));
-    }
-    // Skip names with a dot, because `dialect` already warns about them.
-    unused_options.retain(|key| backends::FILE.option(key).is_none() && *key != UNTRIMMED_PASSWORD && !is_ignored(key));
-    let mut warnings: Vec<String> = unused_options.into_iter().take(MAX_WARNINGS).map(unknown_option).collect();
-
-    // Warn about locations that Fluvial cannot open, and about unknown access modes.
-    warnings.extend(mounts().filter_map(|mount| left_to_engines(mount["mountPoint"].as_str()?)).take(MAX_WARNINGS));
-    warnings.extend(mounts().chain([spec]).filter_map(|location| refused_option(location, spec)).take(MAX_WARNINGS));
-    let unknown_modes =
-        items(&spec["accessModes"]).filter_map(Value::as_str).filter(|mode| !ACCESS_MODES.contains(mode));
-    warnings.extend(unknown_modes.take(MAX_WARNINGS).map(|mode| {
-        format!("access mode `{}` is not known and allows nothing: use {}", printable(mode), ACCESS_MODES.join(", "))
-    }));
+    // Warn about sources that only an external engine can open.
+    let mut warnings: Vec<String> =
+        mounts().filter_map(|mount| left_to_engines(mount["mountPoint"].as_str()?)).take(MAX_WARNINGS).collect();
+    let refused = mounts().filter(|mount| may_be_for_engine(mount)).flat_map(|mount| refused_options(mount, spec));
+    warnings
+        .extend(refused.take(MAX_WARNINGS).map(|why| format!("only an external engine can mount this source: {why}")));
 
     // Warn if `followLinks` is useless, or if a setting prevents the writable mount that an access mode asks for.
     let mounts_following_links = || mounts().filter(|mount| mount["followLinks"] == true);
@@ -54,16 +79,20 @@ pub fn warnings(spec: &Value) -> Vec<String> {
     warnings
 }
 
-/// A warning if a location has an option that will make its backend refuse to open the location.
-fn refused_option(location: &Value, spec: &Value) -> Option<String> {
-    let backend = backends::of_uri(location["mountPoint"].as_str().or(location["uri"].as_str())?)?;
+/// Says for each option that the location's backend refuses why it does.
+fn refused_options(location: &Value, spec: &Value) -> Vec<String> {
+    let uri = location["mountPoint"].as_str().or(location["uri"].as_str());
+    let Some(backend) = uri.and_then(backends::of_uri) else { return Vec::new() };
     let location_options = option_names(&location["options"], &location["encryptOptions"]);
     let names = location_options.chain(option_names(&spec["sharedOptions"], &spec["sharedEncryptOptions"]));
     // Skip names with a dot, because `dialect` already warns about them.
     let names = names.filter(|name| !name.contains('.')).map(|name| (printable(name), ()));
-    let why = backend.check_options(translate(backend.scheme, names).keys().map(String::as_str)).err()?;
-    let exception = if location["mountPoint"].is_string() { ", except by an external engine" } else { "" };
-    Some(format!("the location cannot be opened{exception}: {why}"))
+    translate(backend.scheme, names).keys().filter_map(|name| backend.check_options([name.as_str()]).err()).collect()
+}
+
+/// Whether a location is a mount that may have an external engine's own syntax and options.
+fn may_be_for_engine(location: &Value) -> bool {
+    location["mountPoint"].as_str().and_then(backends::of_uri).is_some_and(|backend| backend.is_shared_with_engines)
 }
 
 /// A warning if only an external engine can mount a source, because its mount point has the scheme of one of Fluvial's
@@ -92,8 +121,12 @@ fn is_folder(location: &Value) -> bool {
     uri.is_some_and(|uri| Uri::parse(uri).is_ok_and(|uri| uri.is_local()))
 }
 
-/// The warning for an option that a folder ignores, with a hint at what to use instead.
-fn unknown_option(key: &str) -> String {
+/// If a folder ignores this option, says so, with a hint at what to use instead.
+fn unused_option(key: &str) -> Option<String> {
+    // A name with a dot may be meant for an external engine.
+    if backends::FILE.option(key).is_some() || key.contains('.') {
+        return None;
+    }
     let hint = match key {
         "include" | "exclude" => format!("use --{key}, or the field `{key}` of a dataset's source"),
         _ if key.starts_with("follow") => {
@@ -101,7 +134,7 @@ fn unknown_option(key: &str) -> String {
         }
         _ => "its only options are `skip_unsupported` and `file_name`".to_owned(),
     };
-    format!("option `{}` has no effect on a folder: {hint}", printable(key))
+    Some(format!("option `{}` has no effect on a folder: {hint}", printable(key)))
 }
 
 #[cfg(test)]
@@ -110,15 +143,36 @@ mod tests {
 
     use super::*;
 
+    fn refused(spec: &Value, old: Option<&Value>) -> String {
+        refusals(spec, old).0.iter().map(ToString::to_string).collect()
+    }
+
     #[test]
-    fn misspelt_options_and_access_modes_are_named() {
+    fn misspelt_options_and_access_modes_are_refused() {
         let dataset = |option: &str, mode: &str| {
             let mount = json!({ "mountPoint": "s3://bucket/a", "options": { option: "x" } });
-            warnings(&json!({ "mounts": [mount], "accessModes": [mode] })).join("; ")
+            refused(&json!({ "mounts": [mount], "accessModes": [mode] }), None)
         };
         assert_eq!(dataset("region", "ReadWriteMany") + &dataset("region_name", "ReadOnlyMany"), "");
-        assert!(dataset("regoin", "ReadWriteMany").contains("`regoin` is not known"));
+        assert!(dataset("regoin", "ReadWriteMany").starts_with("spec.mounts[0].options: option `regoin` is not known"));
         assert!(dataset("region", "ReadWriteMeny").contains("`ReadWriteMeny` is not known"));
-        assert_eq!(warnings(&json!({ "uri": "s3://bucket", "options": { "regoin": "x" } })).len(), 1);
+        assert_eq!(refusals(&json!({ "uri": "s3://bucket", "options": { "regoin": "x" } }), None).0.len(), 1);
+    }
+
+    #[test]
+    fn an_update_may_keep_a_stored_mistake_but_not_add_one() {
+        for uri in ["s3://bucket", "file:///data"] {
+            let stored = json!({ "uri": uri, "options": { "regoin": "x" } });
+            assert_eq!(refused(&stored, Some(&stored)), "");
+            let changed = refused(&json!({ "uri": uri, "options": { "regoin": "x", "zone": "x" } }), Some(&stored));
+            assert!(changed.contains("`zone`") && !changed.contains("`regoin`"), "{changed}");
+        }
+    }
+
+    #[test]
+    fn options_that_may_be_for_an_engine_only_get_a_warning() {
+        let spec = json!({ "mounts": [{ "mountPoint": "sftp://host/data", "options": { "ciphers": "x" } }] });
+        assert_eq!(refused(&spec, None), "");
+        assert!(warnings(&spec).concat().contains("`ciphers` is not known"));
     }
 }

@@ -302,7 +302,7 @@ pub(crate) async fn create(client: &Client, namespace: &str, request: CreatePara
     let CreateParams { name, mut mounts, annotations, labels, rescan_every, clusters, access_modes, options } = request;
     let secret = options_secret(namespace, &name, options.secret);
     // If the dataset has both folders and remote stores, the options are meant only for the remote stores.
-    let is_local = |mount: &Mount| mount.mount_point.starts_with("file://");
+    let is_local = |mount: &Mount| ["file://", "pvc://"].iter().any(|scheme| mount.mount_point.starts_with(scheme));
     let all_local = mounts.iter().all(is_local);
     for mount in mounts.iter_mut().filter(|mount| all_local || !is_local(mount)) {
         mount.options.clone_from(&options.plain);

@@ -121,7 +121,8 @@ pub(super) async fn set_source(client: &Client, arguments: SetSource) -> Result<
     // Compute the new sources (the `mounts` of the spec).
     let mut mounts = if arguments.mounts.is_empty() { old_mounts.clone() } else { mounts::read(&arguments.mounts)? };
     let new_secret = options_secret(namespace, name, options.secret.clone());
-    let all_local = mounts.iter().all(|mount| scheme(mount) == "file");
+    let is_local = |mount: &Mount| scheme(mount) == "file" || scheme(mount) == "pvc";
+    let all_local = mounts.iter().all(is_local);
     for mount in &mut mounts {
         inherit_settings(mount, old_mounts);
         if arguments.clear_filters {
@@ -131,7 +132,7 @@ pub(super) async fn set_source(client: &Client, arguments: SetSource) -> Result<
         arguments.filter.apply(mount);
         arguments.place.apply(mount);
         // If a dataset has both folders and remote stores, the options are meant for the remote stores.
-        if all_local || scheme(mount) != "file" {
+        if all_local || !is_local(mount) {
             mount.options.extend(options.plain.clone());
             mount.encrypt_options.retain(|option| !options.secret.contains_key(&option.name));
             let with_namespace = false;
