@@ -44,8 +44,8 @@ pub struct Endpoint {
     /// object store.
     #[serde(rename = "is_home", default, skip_serializing_if = "std::ops::Not::not")]
     pub is_folder_copy: bool,
-    /// Whether listings include the symbolic links that are absolute or lead out of the tree. Without this flag, older
-    /// agents and the option `skip_unsupported` leave such links out.
+    /// Whether listings include the symbolic links that are absolute or lead out of the tree. Without this flag, the
+    /// option `skip_unsupported` leaves such links out.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub keeps_links: bool,
     /// For a copy: the kept version to show instead of the copy's own files.
@@ -128,8 +128,7 @@ pub struct KeptVersion {
     pub root: Root,
     /// The directory with the files that were set aside. It is opened with the copy's options.
     pub area: Uri,
-    /// Whether the copy's own files were this version when the work was planned. If so, an older agent that ignores
-    /// this struct still reads the right files.
+    /// Whether the copy's own files were this version when the work was planned.
     pub is_present: bool,
     /// Some of the copy's files are known to be damaged, so a matching size and time do not prove that a file is
     /// intact.
@@ -219,7 +218,7 @@ impl Endpoint {
         let is_refused = lending::asks(&self.uri, &self.options) && lent < Some(access);
         let why = || match self.request(access) {
             Some(request) => request.refusal(cluster),
-            None => format!("the hub has not lent the agent's identity for {}: upgrade the hubs", self.uri),
+            None => format!("the hub has not lent the agent's identity for {}", self.uri),
         };
         self.misuse().or_else(|| is_refused.then(why))
     }

@@ -20,10 +20,10 @@ use fluvial_certs::{Authority, Bundle, Identity, KeyPair};
 use fluvial_hub::data_dir::DataDirectory;
 use fluvial_member_agent::network::connect::connect;
 use fluvial_member_agent::uplink::backoff;
+use fluvial_model::compatibility::PROTOCOL;
 use fluvial_model::fleet::liveness::HEARTBEAT;
 use fluvial_model::poison::Locked as _;
 use fluvial_model::protocol::desired::Work;
-use fluvial_model::protocol::features;
 use fluvial_model::protocol::report::{
     AgentReport, CachePhase, CacheReport, ClaimReport, Problem, Report, ScanReport, Totals, Version,
 };
@@ -190,7 +190,7 @@ pub struct Member {
     /// Whether this member repeatedly reconnects while flapping is enabled.
     pub flaps: bool,
     pub crowd: Arc<MemberStats>,
-    /// The member's Storage, if it has one. Such a member also reports all features of this build.
+    /// The member's Storage, if it has one.
     pub storage: Option<Arc<SimulatedStorage>>,
 }
 
@@ -268,7 +268,7 @@ impl Member {
             process: format!("process-of-{}", self.cluster),
             machine: self.cluster.clone(),
             engines: vec!["nodecache".to_owned()],
-            features: if self.storage.is_some() { features::supported() } else { Vec::new() },
+            protocol: PROTOCOL,
             ..AgentReport::default()
         }
     }

@@ -70,8 +70,12 @@ pub(super) async fn update_liveness(
             cluster.status.as_ref().is_some_and(|status| !status.instance.is_empty() || !status.platform.is_empty());
         let silence = if has_agent || old_state != ClusterState::Pending { silence } else { None };
         let is_leaving = cluster.metadata.deletion_timestamp.is_some();
-        let state =
-            if is_leaving { ClusterState::Leaving } else { liveness::state(old_state, silence, time_as_leader) };
+        let protocol = cluster.status.as_ref().and_then(|status| status.protocol);
+        let state = if is_leaving {
+            ClusterState::Leaving
+        } else {
+            liveness::state(old_state, protocol, silence, time_as_leader)
+        };
         let update = LivenessUpdate { cluster, revision: *revision, state, silence };
         let last_seen = cluster.status.as_ref().and_then(|s| s.last_seen);
         let is_alive = silence.is_some_and(|silence| silence < liveness::SUSPECT_AFTER);
@@ -135,16 +139,18 @@ impl LivenessUpdate<'_> {
     /// The Event for administrators, if the update means that the cluster is lost or has come back.
     fn notice(&self) -> Option<Notice<'static>> {
         match (self.cluster.state(), self.state) {
-            (ClusterState::Unreachable, ClusterState::Ready) => Some(Notice {
+            (ClusterState::Unreachable, ClusterState::Ready | ClusterState::NeedsUpgrade) => Some(Notice {
                 reason: "Reconnected",
                 message: "the cluster's agent is connected again",
                 is_warning: false,
             }),
-            (ClusterState::Ready | ClusterState::Suspect, ClusterState::Unreachable) => Some(Notice {
-                reason: "Unreachable",
-                message: "the cluster's agent has stopped responding",
-                is_warning: true,
-            }),
+            (ClusterState::Ready | ClusterState::Suspect | ClusterState::NeedsUpgrade, ClusterState::Unreachable) => {
+                Some(Notice {
+                    reason: "Unreachable",
+                    message: "the cluster's agent has stopped responding",
+                    is_warning: true,
+                })
+            }
             _ => None,
         }
     }
@@ -162,10 +168,7 @@ async fn write(
         let LivenessUpdate { cluster, revision, state, silence } = update;
         let mut object = (*cluster).clone();
         let mut status = object.status.take().unwrap_or_default();
-        if status.state != *state {
-            status.state_since = Some(now);
-        }
-        status.state = *state;
+        liveness::enter(&mut status, *state, now);
         status.observed_generation = cluster.metadata.generation;
         if let Some(silence) = silence {
             status.last_seen = now.checked_sub(*silence).ok();

@@ -406,7 +406,7 @@ impl InformerCache {
             let agent = c.status.as_ref().map(|status| {
                 let routes =
                     (status.public_address.clone(), status.hub_relay.clone(), status.unreachable_peers.clone());
-                (status.address.clone(), routes, status.engines.clone(), status.features.clone())
+                (status.address.clone(), routes, status.engines.clone(), status.protocol)
             });
             (c.state(), agent, c.metadata.labels.clone(), c.spec.clone(), c.metadata.deletion_timestamp.is_some())
         };

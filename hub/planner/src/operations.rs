@@ -16,7 +16,6 @@ mod granted;
 mod handler;
 mod load;
 mod migrate;
-mod old_agents;
 mod pause;
 mod process;
 mod queue;

@@ -11,7 +11,7 @@ use fluvial_hub_core::quota;
 use fluvial_model::grants::SEEDED_KEY;
 use fluvial_model::incarnation::DELETED_NAMESPACES;
 use fluvial_model::kinds::{
-    AccessGrant, BackupRepository, Cluster, ClusterState, Dataset, IdentityGrant, Link, Namespace, Quota, Storage,
+    AccessGrant, BackupRepository, Cluster, Dataset, IdentityGrant, Link, Namespace, Quota, Storage,
 };
 use fluvial_model::locations::probed;
 use fluvial_model::place::Place;
@@ -91,12 +91,12 @@ impl Preview {
         &self.context.objects
     }
 
-    /// Treats these clusters, which have sessions, as Ready. Their stored state does not say so while the planner is
-    /// switched off.
+    /// Treats these clusters, which have sessions, as connected. Their stored state does not say so while the planner
+    /// is switched off.
     pub fn set_connected(&mut self, clusters: &[String]) {
         for name in clusters {
             if let Some(status) = self.informer.clusters.get_mut(name).and_then(|cluster| cluster.status.as_mut()) {
-                status.state = ClusterState::Ready;
+                status.state = fluvial_model::fleet::liveness::connected(status.protocol);
             }
         }
     }

@@ -10,7 +10,6 @@ use fluvial_model::datasets::writes::{CHUNK_BYTES, CHUNKS_IN_FLIGHT, Call, Listi
 use fluvial_model::kinds::Cluster;
 use fluvial_model::manifest::RelativePath;
 use fluvial_model::protocol::desired::{DatasetKey, Endpoint};
-use fluvial_model::protocol::features;
 use fluvial_model::protocol::report::Problem;
 use fluvial_model::reason::Reason;
 use fluvial_proto::v1::SourceCall;
@@ -85,8 +84,8 @@ pub(crate) async fn put(
 }
 
 impl Remote {
-    /// Prepares calls to the agent of `cluster`, with the endpoint's secrets and cloud identity. Fails if that agent is
-    /// too old for direct writes.
+    /// Prepares calls to the agent of `cluster`, with the endpoint's secrets and cloud identity. Fails if that agent
+    /// uses another protocol.
     pub(crate) async fn new(
         state: &RoutesState,
         cluster: &str,
@@ -95,9 +94,8 @@ impl Remote {
         path: RelativePath,
     ) -> Result<Box<Self>, ApiError> {
         let found = state.objects.get::<Cluster>("", cluster, Consistency::Stale).await?;
-        let needed = [features::DIRECT_WRITES.to_owned()];
-        if let Some(why) = found.and_then(|found| features::cluster_too_old(&found.object, &needed)) {
-            return Err(refused(StatusCode::CONFLICT, Reason::AgentTooOld.as_str(), why));
+        if let Some(why) = found.and_then(|found| found.object.upgrade_advice()) {
+            return Err(refused(StatusCode::CONFLICT, Reason::NeedsUpgrade.as_str(), why));
         }
         let secrets = secrets(&state.objects, std::slice::from_ref(endpoint)).await?;
         let endpoint = lend(&state.objects, cluster, std::slice::from_ref(endpoint)).await?.remove(0);
@@ -123,10 +121,8 @@ impl Remote {
 
     /// Like `ask`, but decodes the reply as a listing.
     pub(crate) async fn call(&self, call: Call, data: Bytes) -> Result<Listing, ApiError> {
-        // An older hub does not forward a request that it does not know, and returns an empty reply.
-        serde_json::from_slice(&self.ask(call, data).await?).map_err(|_| ApiError::NotNow {
-            message: format!("cluster \"{}\" is connected to a hub that is too old to write; upgrade it", self.cluster),
-        })
+        serde_json::from_slice(&self.ask(call, data).await?)
+            .map_err(|error| ApiError::Internal { message: error.to_string() })
     }
 
     /// Converts an agent's error to an API error. Clients retry after 429 and 503, so a call that commits a change

@@ -11,7 +11,6 @@ use jiff::{SignedDuration, Timestamp};
 use crate::kinds::placement::EXPIRED;
 use crate::kinds::{Cluster, ClusterState, DatasetMount, Placement, PlacementStatus};
 use crate::meta::{Condition, ConditionStatus, set_condition};
-use crate::protocol::features;
 use crate::usage::REPORT_INTERVAL;
 
 /// How long a read on a node, or a backlog after a reconnect, may take to reach the hub.
@@ -124,9 +123,7 @@ fn obstacle(inputs: &Inputs<'_>, chosen_clusters: &[String]) -> Option<Obstacle>
         let cluster = inputs.clusters.get(name)?;
         let ready_since = cluster.status.as_ref().and_then(|status| status.state_since).unwrap_or_default();
         let why = if cluster.state() != ClusterState::Ready {
-            format!("is {}", cluster.state().as_str())
-        } else if !features::supports(cluster, features::USAGE) {
-            "has an agent that is too old to count them".to_owned()
+            format!("is {}", cluster.describe_state())
         } else if inputs.now < after(ready_since.max(inputs.leading_since), REPORT_DELAY) {
             "has only just connected".to_owned()
         } else {
@@ -168,8 +165,7 @@ mod tests {
         /// A Placement that was made on day 0 and expires after 30 idle days.
         fn new() -> Self {
             let spec = PlacementSpec { expire_after_idle: Some("30d".into()), ..PlacementSpec::default() };
-            let cluster =
-                ClusterStatus { state: ClusterState::Ready, features: features::supported(), ..Default::default() };
+            let cluster = ClusterStatus { state: ClusterState::Ready, ..Default::default() };
             let placement = Placement::new("n", "p", spec);
             let mut world = Self { placement, cluster, datasets: 1, last_active: None, leading_since: day(0) };
             assert_eq!(world.reason_on(0), "");
@@ -220,7 +216,7 @@ mod tests {
     fn a_cluster_that_cannot_report_is_not_idle() {
         let changes: [fn(&mut World); 4] = [
             |world| world.cluster.state = ClusterState::Unreachable,
-            |world| world.cluster.features.clear(),
+            |world| world.cluster.state = ClusterState::NeedsUpgrade,
             |world| world.cluster.state_since = Some(day(40)),
             |world| world.leading_since = day(40),
         ];

@@ -147,8 +147,10 @@ type Rank<'a> = (bool, ClusterState, Option<Timestamp>, &'a str);
 fn rank<'a>(cluster: &'a Cluster, previous: &BTreeSet<&str>) -> Rank<'a> {
     let name = cluster.metadata.name.as_str();
     let has_cache = previous.contains(name);
-    let since = if has_cache { cluster.status.as_ref().and_then(|status| status.state_since) } else { None };
-    (!has_cache, cluster.state(), since, name)
+    let since = if has_cache { cluster.contact_since() } else { None };
+    // Waiting for an upgrade must not cost a cluster its cache.
+    let state = if cluster.state() == ClusterState::NeedsUpgrade { ClusterState::Ready } else { cluster.state() };
+    (!has_cache, state, since, name)
 }
 
 /// The clusters in the order in which they are chosen, each with its failure domain. The next cluster always comes from
@@ -199,19 +201,25 @@ fn chosen_reason(cluster: &Cluster, label: Option<&str>, domain: &str) -> String
     if let Some(label) = label {
         reason.push_str(&format!(": {label}={domain}"));
     }
-    if cluster.state() != ClusterState::Ready {
+    if let Some(advice) = cluster.upgrade_advice() {
+        reason.push_str(&format!(", although {advice}"));
+    } else if cluster.state() != ClusterState::Ready {
         reason.push_str(&format!(", although it is {}: a suspected failure removes nothing", cluster.state().as_str()));
     }
     reason
 }
 
-/// Why a cluster cannot be chosen; `None` if it can. An unresponsive cluster stays eligible only if it is in
+/// Why a cluster cannot be chosen; `None` if it can. A cluster that is not Ready stays eligible only if it is in
 /// `previous`, the last selection.
 fn filter_reason(choice: &ClusterChoice, cluster: &Cluster, previous: &BTreeSet<&str>) -> Option<String> {
     exclusion(choice, cluster).or_else(|| match cluster.state() {
         ClusterState::Ready => None,
-        ClusterState::Suspect | ClusterState::Unreachable if previous.contains(cluster.metadata.name.as_str()) => None,
-        state => Some(format!("it is {}", state.as_str())),
+        ClusterState::Suspect | ClusterState::NeedsUpgrade | ClusterState::Unreachable
+            if previous.contains(cluster.metadata.name.as_str()) =>
+        {
+            None
+        }
+        _ => Some(format!("it is {}", cluster.describe_state())),
     })
 }
 

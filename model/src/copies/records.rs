@@ -246,7 +246,7 @@ pub(crate) fn check_removal(
     let (problem, replacements) = if let Err(refusal) = precheck {
         (refusal.to_string(), None)
     } else if let Some(copy) = leaving_copies.iter().find(is_disconnected) {
-        (format!("cluster {} is not connected", copy.cluster), None)
+        (crate::routing::route::absence(&copy.cluster, clusters), None)
     } else if removal.scan > 0
         && !removal.is_all
         && let Some(problem) = source_problem(dataset, status, &leaving_copies, is_listed)

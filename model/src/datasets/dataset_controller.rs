@@ -27,7 +27,6 @@ pub mod copies;
 mod granted;
 pub mod hold;
 mod identities;
-mod old_agents;
 pub mod rescan;
 pub(crate) mod scanning;
 
@@ -55,6 +54,8 @@ pub fn plan(inputs: &Inputs<'_>) -> Plan {
     }
     next.status.write_hold.take_if(|hold| !inputs.active.contains(&hold.operation.as_str()));
     next.status.first_sync.take_if(|sync| !scanning::first_sync::is_under_way(inputs, sync));
+    // A stored status may have this condition, which no step maintains.
+    next.status.conditions.retain(|condition| condition.kind != "AgentsCompatible");
     rescan::forget_future_times(&mut next.status, inputs.now);
     versions::start_history(&mut next.status, inputs.now);
     caching::writes::record_change(inputs, &mut next.status);
@@ -91,7 +92,6 @@ pub fn plan(inputs: &Inputs<'_>) -> Plan {
     granted::enforce(inputs, &mut next);
     caching::complete_caches::record(inputs, &routes, &mut next);
     hold::confirm(inputs, &mut next);
-    old_agents::explain(inputs, &mut next);
     // Old versions are dropped only now, after the pins have marked those that are in use.
     versions::retention::apply(&inputs.dataset.metadata, &mut next.status, inputs.deletion_time);
     fill_derived_fields(inputs, &mut next.status, &next.cache_locations);

@@ -6,7 +6,6 @@ use std::collections::BTreeMap;
 use crate::kinds::datamigrate::MigratePlan;
 use crate::kinds::{Cluster, DataMigrate, DataMigrateStatus, Dataset, DatasetCopy, DatasetStatus, Storage};
 use crate::protocol::desired::{DatasetKey, Endpoint, WatchTask, WatchWork};
-use crate::protocol::features;
 use crate::protocol::watch::Pace;
 use crate::routing::route;
 use crate::uri::Uri;
@@ -34,16 +33,15 @@ impl<'a> Watchers<'a> {
         WatchWork { dataset, request, task, sources, mirrors: Vec::new() }
     }
 
-    fn can_watch(&self, cluster: &str) -> bool {
-        self.clusters.get(cluster).is_some_and(|cluster| features::supports(cluster, features::WATCHES))
-    }
-
     /// The cluster that watches the sources, which is the one that scanned them. `None` if the spec has changed since
-    /// that scan, an engine serves the sources, or the agent is too old to watch.
+    /// that scan, an engine serves the sources, or the cluster was removed.
     fn reader(&self) -> Option<String> {
         let is_scanned_directly = self.dataset_status.observed_generation == self.dataset.metadata.generation
             && !self.dataset_status.engines.iter().any(|engine| engine.source);
-        self.dataset_status.source_cluster.clone().filter(|cluster| is_scanned_directly && self.can_watch(cluster))
+        self.dataset_status
+            .source_cluster
+            .clone()
+            .filter(|cluster| is_scanned_directly && self.clusters.contains_key(cluster))
     }
 
     /// The watch on the sources that `is_wanted` selects. `None` if it selects none.
@@ -105,7 +103,7 @@ impl<'a> Watchers<'a> {
             |sources| self.work(format!("poll-{}-{}", follower.metadata.uid, poll_status.after_pass), task, sources);
         let mut work_by_cluster = BTreeMap::from([(self.reader()?, new_poll(route::mount_endpoints(self.dataset)))]);
         for Mirror { copy, storage, executor } in self.mirrors(follower, status)? {
-            if !self.can_watch(executor) {
+            if !self.clusters.contains_key(executor) {
                 return None;
             }
             let uri = Uri::parse(&copy.uri).ok()?;

@@ -10,7 +10,6 @@ use crate::datasets::dataset_controller::caching::writes::{self, WriteAccess, Wr
 use crate::kinds::{Cluster, ClusterState, Dataset, DatasetMount, DatasetMountPhase};
 use crate::manifest::RelativePath;
 use crate::protocol::desired::{DatasetKey, Endpoint};
-use crate::protocol::features;
 use crate::routing::route;
 use crate::tenancy::lending::{self, Access};
 
@@ -202,9 +201,9 @@ pub fn is_writer(mount: &DatasetMount, dataset: &Dataset) -> bool {
             .is_some_and(|status| status.mode == "read-write" && status.phase != DatasetMountPhase::Failed)
 }
 
-/// Whether a cluster is Ready, and its agent supports writing files without a mount.
+/// Whether a cluster can be asked to write files without a mount.
 pub fn can_write(cluster: &Cluster) -> bool {
-    cluster.state() == ClusterState::Ready && features::supports(cluster, features::DIRECT_WRITES)
+    cluster.state() == ClusterState::Ready
 }
 
 impl Call {

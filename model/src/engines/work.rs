@@ -52,7 +52,7 @@ impl EngineWork {
     }
 
     /// A copy of this work without the restrictions on which folders it may access. The hub fills those in after
-    /// planning, and older agents do not know them.
+    /// planning.
     pub fn unconfined(&self) -> Self {
         let mut work = self.clone();
         work.mounts.iter_mut().for_each(|mount| mount.endpoint.folder_access = Default::default());

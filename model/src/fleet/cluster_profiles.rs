@@ -121,13 +121,16 @@ fn conditions(cluster: &Cluster) -> [ProfileCondition; 3] {
     };
     let (connected, connected_message) = match state {
         ClusterState::Ready => (True, "the hub hears from the agent"),
+        ClusterState::NeedsUpgrade => (True, "the hub hears from the agent, but they use different protocols"),
         ClusterState::Suspect => (Unknown, "the hub has not heard from the agent for 10 s"),
         ClusterState::Unreachable => (False, "the hub has not heard from the agent for 30 s"),
         ClusterState::Pending => (False, "the agent has not connected yet"),
         ClusterState::Leaving => (False, "the cluster is being removed"),
     };
     let (healthy, health_reason, health_message) = match status.control_plane {
-        _ if state != ClusterState::Ready => (Unknown, "AgentNotConnected", "only the agent can probe the API server"),
+        _ if !matches!(state, ClusterState::Ready | ClusterState::NeedsUpgrade) => {
+            (Unknown, "AgentNotConnected", "only the agent can probe the API server")
+        }
         None if status.platform == "host" => (Unknown, "NotKubernetes", "the cluster has no API server"),
         None => (Unknown, "NotProbed", "the agent has not reported on the API server"),
         Some(control_plane) if control_plane.healthy => (True, "ApiServerReady", "the API server's /readyz succeeds"),

@@ -62,7 +62,7 @@ fn keeps_filter(inputs: &Inputs<'_>, dataset: &Dataset) -> bool {
 fn has_wanted_filter(inputs: &Inputs<'_>, dataset: &Dataset) -> bool {
     let stored_filter = filter_of(dataset);
     let mut requested_filter = asked_filter(inputs.request);
-    // Earlier releases stored the same flags without the pattern `ONLY_FILES`. Ignore it while other work reads the
+    // A stored dataset may have the same flags without the pattern `ONLY_FILES`. Ignore it while other work reads the
     // dataset, so that repeating the command of an existing follower or rule still matches its dataset.
     if stored_filter != requested_filter && other_work::reads(inputs, dataset) {
         requested_filter.include.pop_if(|pattern| pattern == ONLY_FILES);

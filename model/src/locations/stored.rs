@@ -176,7 +176,7 @@ impl<'a> Stored<'a> {
     }
 
     /// Whether both this object and `end` use the agent's own cloud identity, with the same profile and no stored keys.
-    /// Earlier releases registered locations in this way.
+    /// Some stored objects were registered in this way.
     pub(super) fn has_agents_profile(&self, inputs: &Inputs<'_>, end: &End) -> bool {
         let profile = end.options.get("profile").or_else(|| inputs.request.environment.0.get("AWS_PROFILE"));
         lending::is_agent(&self.options)

@@ -17,8 +17,8 @@ use crate::file_report::{FileReason, Summary};
 use crate::grants::Grants;
 use crate::kinds::databackup::BackupInfos;
 use crate::kinds::{
-    BackupRepository, BackupRepositoryStatus, Cluster, ClusterState, DataBackup, DataBackupStatus, Dataset,
-    DatasetStatus, OperationPhase, Placement, Progress, SecretKeySelector, Storage, StorageSpec,
+    BackupRepository, BackupRepositoryStatus, Cluster, DataBackup, DataBackupStatus, Dataset, DatasetStatus,
+    OperationPhase, Placement, Progress, SecretKeySelector, Storage, StorageSpec,
 };
 use crate::meta::ConditionStatus;
 use crate::operations::dependency::{self, DependencyState};
@@ -94,12 +94,6 @@ fn as_storage(repository: &BackupRepository, cluster: &str) -> Storage {
         ..StorageSpec::default()
     };
     Storage::new("", &repository.metadata.name, spec)
-}
-
-/// Whether a cluster's agent can be assigned work: the cluster is Ready or Suspect, and is not being deleted.
-fn answers(cluster: &Cluster) -> bool {
-    cluster.metadata.deletion_timestamp.is_none()
-        && matches!(cluster.state(), ClusterState::Ready | ClusterState::Suspect)
 }
 
 /// Chooses the agent that reads the dataset and writes the repository: the agent of the repository's cluster if the
@@ -252,10 +246,6 @@ fn begin(inputs: &Inputs<'_>, mut status: DataBackupStatus) -> Plan {
         }
         Err(no_route) => return fail(status, Reason::NoRoute, no_route.reasons.join("; ")),
     };
-    if !reads_sources && let Some(why) = chosen_version::too_old(&route.executor, inputs.clusters) {
-        status.operation.wait(why);
-        return Plan { status, assignment: None, dataset: None };
-    }
     if !spec.common.dry_run && is_being_created(repository) {
         status.operation.wait(format!("waiting until repository {} has been created", spec.repository));
         return Plan { status, assignment: None, dataset: None };

@@ -5,8 +5,7 @@ use std::collections::BTreeMap;
 use jiff::Timestamp;
 
 use crate::kinds::dataset::history::Version;
-use crate::kinds::{Cluster, Dataset, DatasetStatus, Storage};
-use crate::protocol::features;
+use crate::kinds::{Dataset, DatasetStatus, Storage};
 use crate::reason::Reason;
 use crate::routing::reads;
 use crate::routing::route::Source;
@@ -54,10 +53,4 @@ pub(crate) fn choose(
 /// Whether only caches have the current version, and no source or copy does.
 fn is_only_cached(status: &DatasetStatus) -> bool {
     status.version_numbered(status.version).is_some_and(|version| version.only_cached)
-}
-
-/// Returns a message if the agent of cluster `executor` is too old to copy a chosen version. For a file without a
-/// digest, an old agent would accept any file of the right size.
-pub(crate) fn too_old(executor: &str, clusters: &BTreeMap<String, Cluster>) -> Option<String> {
-    features::cluster_too_old(clusters.get(executor)?, &[features::KEPT_VERSIONS.to_owned()])
 }

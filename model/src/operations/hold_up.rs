@@ -11,13 +11,16 @@ pub(crate) fn silent_agent(cluster: &str) -> String {
     format!("the agent of {cluster} does not answer")
 }
 
-/// Sets or clears the problem in an operation's status: the unreachable agent of cluster `executor`, or else a fault
-/// that the agent is retrying.
+/// Sets or clears the problem in an operation's status: that the agent of cluster `executor` is unreachable or uses
+/// another protocol, or else a fault that the agent is retrying.
 ///
-/// An unreachable agent takes precedence, because its last report is then out of date.
+/// The first two take precedence, because the agent's last report is then out of date.
 pub(crate) fn record(status: &mut OperationStatus, executor: &Cluster, reported: Option<&Problem>, now: Timestamp) {
     if executor.state() == ClusterState::Unreachable {
         return status.set_problem(Some((Reason::AgentUnreachable, &silent_agent(&executor.metadata.name))), now);
+    }
+    if let Some(advice) = executor.upgrade_advice() {
+        return status.set_problem(Some((Reason::NeedsUpgrade, &advice)), now);
     }
     let retried = reported.filter(|problem| problem.retrying && problem.is_fault());
     status.set_problem(retried.map(|problem| (problem.reason.clone(), problem.message.as_str())), now);

@@ -208,7 +208,7 @@ fn refusal(inputs: &Inputs<'_>, candidate: &Candidate) -> Option<String> {
         return Some(candidate.reasons.join("; "));
     }
     if cluster.state() != ClusterState::Ready {
-        return Some(format!("it is {}", cluster.state().as_str()));
+        return Some(format!("it is {}", cluster.describe_state()));
     }
     if let Some(why) = identity_refusal(inputs, &candidate.cluster) {
         return Some(why);

@@ -254,7 +254,7 @@ fn due_by_events(inputs: &Inputs<'_>, runs: &mut RunsStatus) -> Option<Timestamp
     runs.next_schedule_time = None;
     let rules = &inputs.repetition.trigger.events;
     let trigger_key = serde_json::json!(rules).to_string();
-    // An earlier release stored the rules in their debug format. Convert that key, or it would count as a change of the
+    // A stored key may have the rules in their debug format. Convert that key, or it would count as a change of the
     // rules and pending events would be dropped.
     if runs.trigger_key == rules.iter().map(|rule| format!("{rule:?}")).collect::<Vec<_>>().join(" ") {
         runs.trigger_key.clone_from(&trigger_key);

@@ -12,7 +12,6 @@ use jiff::{SignedDuration, Timestamp};
 
 use crate::endpoint::mount_endpoints;
 use crate::kinds::{Cluster, ClusterState, CopyState, Dataset, DatasetCopy, DatasetStatus, Outage, Storage};
-use crate::protocol::features;
 use crate::reason::Reason;
 use crate::routing::{route, sites};
 use crate::tenancy::lending::Access;
@@ -32,7 +31,7 @@ const PACED_SCANS: SignedDuration = SignedDuration::from_mins(11);
 pub enum HealthChecker<'a> {
     /// The agent of this cluster runs the check.
     Agent(&'a str),
-    /// The Storage's agent is connected, but is too old for health checks or lacks the cloud identity.
+    /// The Storage's agent is connected, but needs an upgrade or lacks the cloud identity.
     Unable,
     /// No agent can reach the Storage. The values are the reason and message of the resulting outage.
     Nobody(Reason, String),
@@ -43,10 +42,7 @@ pub enum HealthChecker<'a> {
 pub fn choose_checker<'a>(storage: &'a Storage, clusters: &'a BTreeMap<String, Cluster>) -> HealthChecker<'a> {
     let own_cluster = &storage.spec.cluster;
     let endpoint = sites::endpoint_of(storage);
-    let can_check = |cluster: &Cluster| {
-        features::supports(cluster, features::HEALTH_CHECKS)
-            && lending::refusal_in(cluster, endpoint.as_slice(), Access::Read).is_none()
-    };
+    let can_check = |cluster: &Cluster| lending::refusal_in(cluster, endpoint.as_slice(), Access::Read).is_none();
     let Some(cluster) = clusters.get(own_cluster).filter(|cluster| cluster.metadata.deletion_timestamp.is_none())
     else {
         let name = &storage.metadata.name;
@@ -61,6 +57,7 @@ pub fn choose_checker<'a>(storage: &'a Storage, clusters: &'a BTreeMap<String, C
     let needs_other_agent = is_reachable_by_all && !is_ready(cluster);
     match clusters.iter().find(|(_, other)| needs_other_agent && is_ready(other) && can_check(other)) {
         Some((other, _)) => HealthChecker::Agent(other),
+        None if cluster.state() == ClusterState::NeedsUpgrade => HealthChecker::Unable,
         None if !route::is_available(cluster) => {
             HealthChecker::Nobody(Reason::NoAgent, format!("its cluster {own_cluster} is {}", cluster.state().as_str()))
         }
@@ -179,7 +176,7 @@ fn source_outage(
 
     // Return early if nothing is down, or if a cache engine is the dataset's source.
     let cluster = clusters.get(source_cluster);
-    let is_cluster_away = !cluster.is_some_and(route::is_available);
+    let is_cluster_away = !cluster.is_some_and(route::is_connected);
     let has_storage_outage = || storages.values().any(|storage| storage.outage().is_some());
     let has_copy_in_outage = status.homes.iter().any(|copy| copy.outage.is_some());
     if !(is_cluster_away || has_copy_in_outage || has_storage_outage())

@@ -6,8 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::kinds::{Cluster, ClusterState, Dataset};
-use crate::protocol::features;
+use crate::kinds::{Cluster, Dataset};
 use crate::routing::relays::{self, Path};
 use crate::routing::route::{self, Source};
 use crate::tenancy::folders;
@@ -27,8 +26,8 @@ pub(crate) struct Relayed<'a> {
     /// The source or copy that the agent serves. `None` if it serves its cluster's cache.
     pub source: Option<&'a Source>,
     pub path: Path,
-    /// The state of the agent's cluster, if it cannot serve at present.
-    pub away: Option<ClusterState>,
+    /// The agent's cluster, if it cannot serve at present.
+    pub away: Option<&'a Cluster>,
 }
 
 impl Relayed<'_> {
@@ -39,7 +38,8 @@ impl Relayed<'_> {
 
     /// Why the relay cannot serve at present, if its cluster is away.
     pub(crate) fn absence(&self) -> Option<String> {
-        self.away.map(|state| format!("cluster {}, which relays the dataset, is {}", self.owner, state.as_str()))
+        self.away
+            .map(|cluster| format!("cluster {}, which relays the dataset, is {}", self.owner, cluster.describe_state()))
     }
 }
 
@@ -112,9 +112,7 @@ impl<'a> Search<'a> {
         });
         !is_own
             && self.relayable().next().is_some()
-            && self.clusters.get(self.reader).is_some_and(|reader| {
-                features::supports(reader, features::RELAYED_CACHES) && source.identity_refusal(reader).is_none()
-            })
+            && self.clusters.get(self.reader).is_some_and(|reader| source.identity_refusal(reader).is_none())
     }
 
     /// Whether an external engine serves the reader. Such an engine opens the sources itself, so it cannot use a relay.
@@ -133,7 +131,7 @@ impl<'a> Search<'a> {
     }
 
     /// The relay through the agent of `owner`, which serves `source` or else its cache. Fails if that cluster is
-    /// removed or not granted, or if the two agents cannot work together.
+    /// removed or not granted, or if the two agents cannot be connected.
     fn through(&self, owner: &'a str, source: Option<&'a Source>) -> Result<Relayed<'a>, String> {
         let cluster = self.clusters.get(owner).filter(|cluster| cluster.metadata.deletion_timestamp.is_none());
         let cluster = cluster.ok_or("it was removed")?;
@@ -141,13 +139,10 @@ impl<'a> Search<'a> {
         if !self.scope.may_use(owner, needs_own_machine) {
             return Err(self.scope.refusal(Some(owner)));
         }
-        let needed_features = [features::RELAYED_CACHES.to_owned()];
-        let too_old = |name: &str| features::cluster_too_old(self.clusters.get(name)?, &needed_features);
-        if let Some(why) = too_old(owner).or_else(|| too_old(self.reader)).or_else(|| source?.identity_refusal(cluster))
-        {
+        if let Some(why) = source.and_then(|source| source.identity_refusal(cluster)) {
             return Err(why);
         }
         let path = relays::between(owner, self.reader, self.clusters, self.scope)?;
-        Ok(Relayed { owner, source, path, away: (!route::is_available(cluster)).then(|| cluster.state()) })
+        Ok(Relayed { owner, source, path, away: (!route::is_available(cluster)).then_some(cluster) })
     }
 }

@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 
 use crate::kinds::Cluster;
 use crate::protocol::desired::{Endpoint, Fallback};
-use crate::protocol::features;
 use crate::routing::route::{self, Source};
 
 /// The most fallbacks for one version. Each failing fallback may delay a read by three seconds.
@@ -16,14 +15,10 @@ pub const MAX_FALLBACKS: usize = 3;
 ///
 /// If there are too many, those in different clusters are preferred, because one outage may affect a whole cluster.
 pub fn choose(primary_source: &Source, sources: &[Source], cluster: &Cluster) -> Vec<Fallback> {
-    if !features::supports(cluster, features::READ_FALLBACKS) {
-        return Vec::new();
-    }
     let is_usable = |source: &&Source| {
         source.endpoints != primary_source.endpoints
             && !source.endpoints.iter().any(|endpoint| endpoint.uri.is_engine())
             && source.identity_refusal(cluster).is_none()
-            && features::needed_to_read(&source.endpoints).iter().all(|feature| features::supports(cluster, feature))
     };
 
     // Rank the usable sources by nearness, and note for each whether a nearer one is in the same cluster.
@@ -64,13 +59,12 @@ pub(crate) fn confuses_secrets(taken: &[Endpoint], more: &[Endpoint]) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::kinds::{ClusterSpec, ClusterStatus, SecretKeySelector};
+    use crate::kinds::{ClusterSpec, SecretKeySelector};
     use crate::protocol::desired::{CacheWork, Work};
     use crate::uri::Uri;
 
-    fn cluster(features: Vec<String>) -> Cluster {
-        let status = Some(ClusterStatus { features, ..ClusterStatus::default() });
-        Cluster { status, ..Cluster::new("", "a", ClusterSpec::default()) }
+    fn cluster() -> Cluster {
+        Cluster::new("", "a", ClusterSpec::default())
     }
 
     fn copy(cluster: &str, uri: &str) -> Source {
@@ -87,7 +81,7 @@ mod tests {
 
     /// The fallbacks of the first source for cluster `a`.
     fn uris(sources: &[Source]) -> Vec<String> {
-        let chosen = choose(&sources[0], sources, &cluster(features::supported()));
+        let chosen = choose(&sources[0], sources, &cluster());
         chosen.iter().map(|fallback| fallback.sources[0].uri.to_string()).collect()
     }
 
@@ -96,7 +90,6 @@ mod tests {
         let sources =
             [copy("a", "s3://one/x"), copy("b", "file:///two"), copy("c", "s3://three/x"), copy("a", "file:///four")];
         assert_eq!(uris(&sources), ["file:///four", "s3://three/x"]);
-        assert_eq!(choose(&sources[0], &sources, &cluster(Vec::new())), [], "an older agent gets none");
     }
 
     #[test]
@@ -104,7 +97,7 @@ mod tests {
         let mut sources: Vec<_> = (0..5).map(|number| copy("a", &format!("s3://copy{number}/x"))).collect();
         sources.push(Source { root: None, ..copy("b", "s3://source/x") });
         assert_eq!(uris(&sources), ["s3://copy1/x", "s3://copy2/x", "s3://source/x"]);
-        let chosen = choose(&sources[0], &sources, &cluster(features::supported()));
+        let chosen = choose(&sources[0], &sources, &cluster());
         let checks: Vec<_> = chosen.iter().map(|fallback| (fallback.may_change, fallback.is_copy)).collect();
         assert_eq!(checks, [(false, true), (false, true), (true, false)]);
     }
@@ -120,10 +113,9 @@ mod tests {
     }
 
     #[test]
-    fn fallbacks_make_work_need_no_feature() {
+    fn fallbacks_survive_encoding() {
         let fallback = Fallback { sources: copy("a", "sftp://host/x").endpoints, ..Fallback::default() };
         let work = Work::Cache(CacheWork { fallbacks: vec![fallback], ..CacheWork::default() });
-        assert!(features::needed(&work).is_empty());
         assert_eq!(Work::from_json(work.to_json().unwrap().as_bytes()).unwrap(), work);
     }
 }

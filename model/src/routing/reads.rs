@@ -16,7 +16,6 @@ use crate::kinds::dataset::reference::UnknownVersion;
 use crate::kinds::{Cluster, ClusterState, Dataset, DatasetStatus, SnapshotInfo, Storage};
 use crate::manifest::{File, Root};
 use crate::protocol::desired::{DatasetKey, Endpoint};
-use crate::protocol::features;
 use crate::routing::route::{self, Source};
 use crate::tenancy::detached;
 use crate::uri::Uri;
@@ -247,10 +246,10 @@ pub fn is_snapshot_of(snapshot: &SnapshotInfo, dataset: &Dataset) -> bool {
         && meta.creation_timestamp.is_none_or(|created| created <= snapshot.time)
 }
 
-/// Every pair of an agent and a source that it can read, best first. The criteria are, in order: the agent has the
-/// identity that the source needs; it is in the preferred cluster; it is Ready; it runs on the client's machine; it has
-/// the fullest cache; the source is early in `sources`; the source is in the agent's own cluster. `caches` has the
-/// cached bytes by cluster.
+/// Every pair of an agent and a source that it can read, best first. The criteria are, in order: the agent needs no
+/// upgrade; it has the identity that the source needs; it is in the preferred cluster; it is Ready; it runs on the
+/// client's machine; it has the fullest cache; the source is early in `sources`; the source is in the agent's own
+/// cluster. `caches` has the cached bytes by cluster.
 pub fn candidates(
     sources: &[Source],
     clusters: &[Cluster],
@@ -268,9 +267,6 @@ pub fn candidates(
         let is_on_client_machine = client_boot_id.is_some()
             && client_boot_id == cluster.status.as_ref().and_then(|status| status.machine.split_whitespace().next());
         for (index, source) in sources.iter().enumerate() {
-            if features::reads_area(&source.endpoints) && !features::supports(cluster, features::KEPT_VERSIONS) {
-                continue;
-            }
             let is_lent = source.identity_refusal(cluster).is_none();
             // A folder that may be shared is tried only by the preferred cluster and by clusters with a cache.
             if source.reached_by(name) || (source.maybe_shared && (is_preferred || cached_bytes.is_some())) {
@@ -285,6 +281,7 @@ pub fn candidates(
                 };
                 ranked_candidates.push((
                     (
+                        cluster.state() != ClusterState::NeedsUpgrade,
                         is_lent,
                         is_preferred,
                         is_ready,

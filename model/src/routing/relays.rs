@@ -11,7 +11,6 @@ use crate::endpoint::is_service_name;
 use crate::kinds::datamigrate::MigratePlan;
 use crate::kinds::{Cluster, ClusterStatus};
 use crate::protocol::desired::Relay;
-use crate::protocol::features;
 use crate::tenancy::residency::Scope;
 
 /// How to give two clusters a direct route.
@@ -138,10 +137,7 @@ pub fn between(
 /// Why no hub may connect the agents of `owner` and `reader`. `None` if a hub may.
 fn hub_refusal(owner: &str, reader: &str, clusters: &BTreeMap<String, Cluster>, scope: Scope<'_>) -> Option<String> {
     [owner, reader].into_iter().find_map(|name| {
-        let Some(cluster) = clusters.get(name).filter(|cluster| features::supports(cluster, features::HUB_RELAY)) else {
-            return Some(format!("the agent of {name} is too old for a relay through a hub"));
-        };
-        let Some(hub) = cluster.status.as_ref().and_then(|status| status.hub_relay.as_ref()) else {
+        let Some(hub) = clusters.get(name).and_then(|cluster| cluster.status.as_ref()?.hub_relay.as_ref()) else {
             return Some("the hubs relay nothing (--relay-limit is off)".to_owned());
         };
         (!scope.may_pass_hubs(&hub.labels, [owner, reader])).then(|| {
@@ -182,7 +178,7 @@ pub fn findings(status: &ClusterStatus, is_alone: bool) -> Vec<RouteFinding> {
         let start = "its agent has no address for other clusters, so relays with clusters that have none either";
         findings.push(match hub {
             Some(hub) => finding(false, format!("{start} go {hub}")),
-            None => finding(true, format!("{start} have no route: the hubs relay nothing, or the agent is too old")),
+            None => finding(true, format!("{start} have no route: the hubs relay nothing")),
         });
     }
     findings

@@ -116,7 +116,7 @@ pub(crate) fn relayed_by(
             None => Some(format!("there is no cluster {name}")),
             Some(cluster) if !is_available(cluster) => {
                 search.refused.may_change = cluster.metadata.deletion_timestamp.is_none();
-                Some(format!("cluster {name} is {}", cluster.state().as_str()))
+                Some(format!("cluster {name} is {}", cluster.describe_state()))
             }
             Some(_) if name == executor => search.write_refusal(name),
             Some(_) if !source.reached_by(name) => Some(format!("{name} does not reach {}", place(source))),
@@ -266,7 +266,7 @@ impl<'a> Search<'a> {
                 }
                 Some(cluster) => {
                     self.refused.may_change = true;
-                    format!("the cluster is {}", cluster.state().as_str())
+                    format!("the cluster is {}", cluster.describe_state())
                 }
             }
         };
@@ -330,21 +330,20 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// Records that waiting may help for each relay that fails only because one of its clusters is unreachable. These
-    /// reasons are put before all others.
+    /// Records that waiting may help for each relay that fails only because one of its clusters is unreachable or
+    /// needs an upgrade. These reasons are put before all others.
     fn note_offline_relays(&mut self, sources: &[Source]) {
         let target = self.cluster;
         let clusters = self.clusters;
         for owner in sources.iter().filter_map(|source| source.cluster.as_deref()).filter(|owner| *owner != target) {
             let is_away =
-                |name: &&str| clusters.get(*name).is_some_and(|cluster| cluster.state() == ClusterState::Unreachable);
+                |cluster: &&Cluster| matches!(cluster.state(), ClusterState::Unreachable | ClusterState::NeedsUpgrade);
             if self.path(owner).is_ok()
-                && let Some(away) = [owner, target].into_iter().find(is_away)
+                && let Some(away) = [owner, target].into_iter().filter_map(|name| clusters.get(name)).find(is_away)
             {
                 self.refused.may_change = true;
-                self.refused
-                    .reasons
-                    .insert(0, format!("relay by {target} through {owner}: cluster {away} is Unreachable"));
+                let why = format!("cluster {} is {}", away.metadata.name, away.describe_state());
+                self.refused.reasons.insert(0, format!("relay by {target} through {owner}: {why}"));
             }
         }
     }
@@ -415,6 +414,16 @@ pub fn via_nearest_agent(
 pub fn is_available(cluster: &Cluster) -> bool {
     let leaving = cluster.metadata.deletion_timestamp.is_some();
     !leaving && matches!(cluster.state(), ClusterState::Ready | ClusterState::Suspect)
+}
+
+/// Whether a cluster's agent is in contact, even if it gets no work until an upgrade. Its files then still count.
+pub(crate) fn is_connected(cluster: &Cluster) -> bool {
+    is_available(cluster) || cluster.state() == ClusterState::NeedsUpgrade
+}
+
+/// Why the cluster `name`, which is not available, cannot be given work.
+pub(crate) fn absence(name: &str, clusters: &BTreeMap<String, Cluster>) -> String {
+    clusters.get(name).and_then(Cluster::upgrade_advice).unwrap_or_else(|| format!("cluster {name} is not connected"))
 }
 
 /// A source's URIs, joined for a message.

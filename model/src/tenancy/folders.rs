@@ -16,7 +16,7 @@ fn in_spec(dataset: &Dataset) -> Vec<String> {
     mounts.filter(|(_, uri)| uri.is_folder()).map(|(_, uri)| uri.to_string()).collect()
 }
 
-/// Forgets the folders that are no longer in the spec. Folders that an earlier release scanned without recording them
+/// Forgets the folders that are no longer in the spec. Folders that a stored status has scanned but does not list
 /// are tied to the cluster that scanned them.
 pub(crate) fn reconcile(dataset: &Dataset, status: &mut DatasetStatus) {
     let uris = in_spec(dataset);
@@ -34,8 +34,7 @@ pub(crate) fn reconcile(dataset: &Dataset, status: &mut DatasetStatus) {
     }
 }
 
-/// Records where the agent of `cluster` has just found the dataset's folders. `found_folders` is empty if the agent is
-/// too old to report that.
+/// Records where the agent of `cluster` has just found the dataset's folders.
 pub(crate) fn record(dataset: &Dataset, status: &mut DatasetStatus, cluster: &str, found_folders: &[SourceFolder]) {
     if dataset.cutover().is_some() {
         return;

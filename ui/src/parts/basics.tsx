@@ -19,6 +19,7 @@ const TONES: [Tone, string[]][] = [
     'warn',
     [
       'Suspect',
+      'NeedsUpgrade',
       'Paused',
       'Stalled',
       'At risk',

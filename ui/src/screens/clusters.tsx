@@ -75,7 +75,7 @@ export function Clusters() {
           main
           label="Clusters"
           select={`select name, state, cloud, region, platform, agent_version, last_seen, used_bytes, capacity_bytes,
-            case state when 'Unreachable' then 0 when 'Suspect' then 1 when 'Ready' then 3 else 2 end as health
+            case state when 'Unreachable' then 0 when 'Suspect' then 1 when 'NeedsUpgrade' then 1 when 'Ready' then 3 else 2 end as health
             from clusters${filter}`}
           order="health"
           ties="name"

@@ -11,7 +11,6 @@ use std::sync::Arc;
 
 use fluvial_model::meta::ObjectMeta;
 use fluvial_model::protocol::desired::Work;
-use fluvial_model::protocol::features;
 use fluvial_model::protocol::report::{CacheReport, Report, StoredReport};
 use fluvial_model::store::Revision;
 
@@ -38,8 +37,6 @@ pub(crate) struct Assigned {
     pub(crate) root: Option<Box<str>>,
     /// The roots of the pinned versions that the cache should hold.
     pinned: Box<[String]>,
-    /// The features that the work needs.
-    pub(crate) features: Box<[String]>,
 }
 
 /// The assignment and report for one id in one cluster.
@@ -84,7 +81,7 @@ pub(crate) struct DatasetWorkIndex {
 }
 
 impl DatasetWorkIndex {
-    /// Records a summary of an assignment: its fingerprint, the features that it needs and, for a cache, its versions.
+    /// Records a summary of an assignment: its fingerprint and, for a cache, its versions.
     pub(super) fn assign(&mut self, cluster: &str, id: &str, work: &Work, revision: Revision) {
         // `root` is set only for a cache that is meant to hold the dataset's current version.
         let cache = if let Work::Cache(work) = work { Some(work) } else { None };
@@ -95,7 +92,6 @@ impl DatasetWorkIndex {
                 .filter(|cache| !cache.only_pinned && cache.outdated.is_empty())
                 .map(|cache| cache.root.as_str().into()),
             pinned: cache.iter().flat_map(|cache| &cache.versions).map(|version| version.root.clone()).collect(),
-            features: features::needed(work).into(),
         };
         self.piece(cluster, id).assigned = Some(assigned);
     }

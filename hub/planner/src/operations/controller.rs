@@ -12,7 +12,7 @@ use fluvial_raft::StoreError;
 
 use super::binding::{self, Outcome};
 use super::handler::{Handler, Plan};
-use super::{allowance, cost, granted, old_agents, pause, queue, schedule, trace};
+use super::{allowance, cost, granted, pause, queue, schedule, trace};
 use crate::apply::Change;
 use crate::context::PlannerContext;
 use crate::event::{self, Notice};
@@ -47,7 +47,7 @@ pub(super) async fn reconcile<O: Handler>(
     if pause::reconcile(context, informer, &current).await? {
         return Ok(());
     }
-    // The kind's handler proposes a plan. Missing objects, grants, old agents, the queue and the budget may each hold
+    // The kind's handler proposes a plan. Missing objects, grants, the queue and the budget may each hold
     // it back. The budget comes last, so that only work that really starts is charged.
     let mut plan = current.value.plan(context, informer).await?;
     if let Some(waiting_operation) = dependency::await_references(&current.value, &plan.operation, context.clock.now())
@@ -55,7 +55,11 @@ pub(super) async fn reconcile<O: Handler>(
         plan = Plan::new(waiting_operation);
     }
     plan = granted::hold(informer, &current.value, plan, context.clock.now());
-    plan = old_agents::hold(informer, &current.value, plan, context.clock.now());
+    if !plan.operation.phase().is_final()
+        && let Some(why) = plan.work.iter().find_map(|(cluster, _)| informer.clusters.get(cluster)?.upgrade_advice())
+    {
+        plan.operation.operation_status_mut().message = why;
+    }
     if (current.value.phase(), plan.operation.phase()) == (OperationPhase::Pending, OperationPhase::Executing) {
         plan = take_slots(context, informer, plan);
     }

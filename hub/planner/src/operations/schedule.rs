@@ -217,7 +217,7 @@ fn last_transition(informer: &InformerCache, rule: &EventRule, state: ClusterSta
     let matches_rule = |name: &str| rule.cluster.as_deref().is_none_or(|wanted| wanted == name);
     let in_state = informer.clusters.iter().filter(|(name, cluster)| matches_rule(name) && cluster.state() == state);
     let times = in_state.filter_map(|(name, cluster)| {
-        let since = cluster.status.as_ref()?.state_since?;
+        let since = cluster.contact_since()?;
         // Zero-padded so that the strings sort by time.
         Some(format!("{:020} {name}", since.as_millisecond()))
     });

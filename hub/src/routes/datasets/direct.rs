@@ -146,8 +146,7 @@ async fn without_stragglers<T>(questions: Vec<impl Future<Output = Option<T>>>) 
     answers
 }
 
-/// Asks a cluster's agent where it serves direct reads. Returns `None` if the agent serves none, is too old or does not
-/// answer.
+/// Asks a cluster's agent where it serves direct reads. Returns `None` if the agent serves none or does not answer.
 async fn endpoint(state: &RoutesState, cluster: &str) -> Option<ReadEndpoint> {
     serde_json::from_slice(&ask(state, cluster, Question::DescribeEndpoint(DescribeEndpoint {})).await.ok()?).ok()
 }

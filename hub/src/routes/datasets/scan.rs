@@ -71,6 +71,6 @@ pub(crate) async fn wait(
 async fn absent_scanner(state: &RoutesState, dataset: &Dataset) -> Result<Option<String>, ApiError> {
     let Some(name) = dataset.status.as_ref().and_then(|status| status.source_cluster.as_ref()) else { return Ok(None) };
     let cluster = state.objects.get::<Cluster>("", name, Consistency::Stale).await?;
-    let found = cluster.map(|cluster| cluster.object.state()).filter(|found| *found != ClusterState::Ready);
-    Ok(found.map(|found| format!("its cluster {name} is {}", found.as_str())))
+    let absent = cluster.map(|stored| stored.object).filter(|cluster| cluster.state() != ClusterState::Ready);
+    Ok(absent.map(|cluster| format!("its cluster {name} is {}", cluster.describe_state())))
 }

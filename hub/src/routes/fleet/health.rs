@@ -4,8 +4,6 @@ use axum::Json;
 use axum::extract::{Path, State};
 use fluvial_model::health::Machine;
 use fluvial_model::kinds::Cluster;
-use fluvial_model::protocol::features;
-use fluvial_model::reason::Reason;
 use fluvial_model::resource::Resource as _;
 use fluvial_model::routing::relays;
 use fluvial_proto::v1::DescribeMachine;
@@ -21,15 +19,13 @@ use crate::status::{ApiError, Subject};
 
 /// `GET health`: asks a cluster's agent for the measurements of its machine.
 ///
-/// If the response has no `machine`, `problem` says why. `missingFeatures` lists the features that this hub supports
-/// and the agent lacks. `agentRefusedAt` is set while a second agent of the cluster is being refused. `routes` lists
-/// the cluster's routes that are slow or missing.
+/// If the response has no `machine`, `problem` says why. `agentRefusedAt` is set while a second agent of the cluster is
+/// being refused. `routes` lists the cluster's routes that are slow or missing.
 pub(crate) async fn show(State(state): State<RoutesState>, Path(name): Path<String>) -> Result<Json<Value>, ApiError> {
     let stored_cluster = state.objects.get::<Cluster>("", &name, Consistency::Stale).await?;
-    let status = stored_cluster.ok_or_else(|| ApiError::NotFound(Subject::new(&Cluster::INFO, &name)))?.object.status;
-    let status = status.unwrap_or_default();
-    let mut missing_features = features::supported();
-    missing_features.retain(|feature| !status.features.contains(feature));
+    let cluster = stored_cluster.ok_or_else(|| ApiError::NotFound(Subject::new(&Cluster::INFO, &name)))?.object;
+    let upgrade_advice = cluster.upgrade_advice();
+    let status = cluster.status.unwrap_or_default();
     // Find out whether this is the fleet's only cluster, by listing a page of one.
     let one_cluster_page = ListRequest {
         prefix: Cluster::INFO.prefix(),
@@ -38,13 +34,14 @@ pub(crate) async fn show(State(state): State<RoutesState>, Path(name): Path<Stri
         ..ListRequest::default()
     };
     let is_only_cluster = !state.objects.store.list(one_cluster_page).await?.more;
-    let machine = match ask(&state, &name, Question::DescribeMachine(DescribeMachine {})).await {
-        Ok(data) => serde_json::from_slice::<Machine>(&data).map_err(|error| error.to_string()),
-        Err(AgentRequestError::NoAgent) => Err("its agent is not connected".to_owned()),
-        Err(AgentRequestError::Problem { problem, .. }) if problem.reason == Reason::Unsupported => {
-            Err("its agent is too old to be checked".to_owned())
+    let machine = if let Some(advice) = upgrade_advice {
+        Err(advice)
+    } else {
+        match ask(&state, &name, Question::DescribeMachine(DescribeMachine {})).await {
+            Ok(data) => serde_json::from_slice::<Machine>(&data).map_err(|error| error.to_string()),
+            Err(AgentRequestError::NoAgent) => Err("its agent is not connected".to_owned()),
+            Err(error) => Err(error.to_string()),
         }
-        Err(error) => Err(error.to_string()),
     };
     let machine = machine.map(|machine| machine.received_at(Timestamp::now()));
     let refused_at = second_agent_refused_at(&state.objects, &name, state.issuer.clock.now()).await;
@@ -52,7 +49,6 @@ pub(crate) async fn show(State(state): State<RoutesState>, Path(name): Path<Stri
         "machine": machine.as_ref().ok(),
         "problem": machine.as_ref().err(),
         "routes": if machine.is_ok() { relays::findings(&status, is_only_cluster) } else { Vec::new() },
-        "missingFeatures": missing_features,
         "agentRefusedAt": refused_at.map(crate::clock::seconds),
     })))
 }

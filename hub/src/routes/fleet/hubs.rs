@@ -13,7 +13,6 @@ use fluvial_raft::Consistency;
 use futures::future::join_all;
 use jiff::Timestamp;
 use serde_json::json;
-use tonic::Code;
 
 use crate::api::Starting;
 use crate::api::request::options::Options;
@@ -57,8 +56,6 @@ pub(crate) async fn list(State(state): State<RoutesState>, RawQuery(query): RawQ
                         Some(newest_revision - hub.revision),
                     )
                 }
-                // An older hub has no access rule for this call, and therefore refuses it.
-                Err(status) if status.code() == Code::PermissionDenied => ("Unknown", Some("older".to_owned()), None),
                 Err(status) if status.message() == Starting::MESSAGE => ("NotReady", None, None),
                 Err(_) => ("Unreachable", None, None),
             };

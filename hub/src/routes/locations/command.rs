@@ -194,7 +194,10 @@ impl Command {
     fn clusters(&self, known: &Known, uri: &Uri) -> Vec<String> {
         let is_here = |cluster: &&Cluster| cluster.machine() == Some(&self.request.machine);
         let (mut here, mut others): (Vec<_>, Vec<_>) = known.clusters.values().partition(is_here);
-        here.sort_by_key(|cluster| (!cluster.has_local_identity(), cluster.state() != ClusterState::Ready));
+        here.sort_by_key(|cluster| {
+            let state = cluster.state();
+            (state == ClusterState::NeedsUpgrade, !cluster.has_local_identity(), state != ClusterState::Ready)
+        });
         others.retain(|cluster| !uri.is_folder() && cluster.state() == ClusterState::Ready);
         here.iter().chain(&others).take(MAX_PROBES).map(|cluster| cluster.metadata.name.clone()).collect()
     }

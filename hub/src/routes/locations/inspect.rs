@@ -6,7 +6,6 @@ use std::time::Duration;
 use axum::http::StatusCode;
 use fluvial_model::protocol::inspection::Inspection;
 use fluvial_model::protocol::report::Problem;
-use fluvial_model::reason::Reason;
 use fluvial_proto::v1::Inspect;
 use fluvial_proto::v1::ask::Question;
 use serde::de::DeserializeOwned;
@@ -25,8 +24,6 @@ const MAX_PAUSE: Duration = Duration::from_secs(2);
 
 #[derive(Debug, thiserror::Error)]
 pub(super) enum InspectError {
-    #[error("the agent of cluster \"{cluster}\" is too old to examine a location without registering it: upgrade it")]
-    TooOld { cluster: String },
     #[error("the agent of cluster \"{cluster}\" gave no result: {why}")]
     NoResult { cluster: String, why: String },
     /// The inspection has run, and failed.
@@ -87,9 +84,6 @@ pub(super) async fn inspect<T: DeserializeOwned>(
             Ok(data) => {
                 let result = serde_json::from_slice::<Result<T, Problem>>(&data);
                 return result.map_err(|error| no_result(error.to_string()))?.map_err(InspectError::Failed);
-            }
-            Err(AgentRequestError::Problem { problem, .. }) if problem.reason == Reason::Unsupported => {
-                return Err(InspectError::TooOld { cluster: cluster.to_owned() });
             }
             Err(_) if last_answer_at.elapsed() < PATIENCE => {}
             Err(AgentRequestError::Problem { problem, .. }) => return Err(no_result(problem.message)),

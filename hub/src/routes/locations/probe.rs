@@ -13,7 +13,7 @@ use fluvial_model::tenancy::lending::{self, Access, Loans};
 use fluvial_model::tenancy::residency::Boundary;
 use fluvial_raft::Consistency;
 
-use super::inspect::{InspectError, inspect};
+use super::inspect::inspect;
 use crate::reads::clusters;
 use crate::routes::state::RoutesState;
 use crate::status::ApiError;
@@ -84,7 +84,7 @@ async fn prepare_for(state: &RoutesState, cluster: &str, asker: &ObjectMeta, end
     }
 }
 
-/// Has an agent try a source or target. If the agent is too old for that, the location counts as usable.
+/// Has an agent try a source or target.
 pub(super) async fn probe(
     state: &RoutesState,
     cluster: &str,
@@ -97,14 +97,10 @@ pub(super) async fn probe(
         Side::Source => Inspection::ProbeSource(endpoint),
         Side::Target => Inspection::ProbeTarget { target: endpoint, writes, deletes },
     };
-    match inspect(state, cluster, inspection, secrets).await {
-        Err(InspectError::TooOld { .. }) => Ok(Probed { may_use_parent: true, ..Probed::default() }),
-        probed => Ok(probed?),
-    }
+    Ok(inspect(state, cluster, inspection, secrets).await?)
 }
 
-/// Asks an agent only which server its configuration selects for a location, without probing that server. If the agent
-/// is too old for that, the result contains a problem.
+/// Asks an agent only which server its configuration selects for a location, without probing that server.
 pub(super) async fn settings(
     state: &RoutesState,
     cluster: &str,
@@ -113,10 +109,5 @@ pub(super) async fn settings(
 ) -> Result<Probed, ApiError> {
     let Prepared { endpoint, secrets } = prepare_for(state, cluster, asker, end).await?;
     let inspection = Inspection::Settings { end: endpoint, is_target: end.side == Side::Target };
-    match inspect(state, cluster, inspection, secrets).await {
-        Err(error @ InspectError::TooOld { .. }) => {
-            Ok(Probed { problem: Some(error.to_string()), ..Probed::default() })
-        }
-        probed => Ok(probed?),
-    }
+    Ok(inspect(state, cluster, inspection, secrets).await?)
 }

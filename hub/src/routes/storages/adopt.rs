@@ -17,7 +17,6 @@ use fluvial_model::datasets::adoption::{self, Adoption, Inputs};
 use fluvial_model::kinds::{self, BackupRepository, Cluster, Dataset, Namespace, Storage};
 use fluvial_model::meta::{ADOPTED, CREATOR, TRUSTED};
 use fluvial_model::operations::backup;
-use fluvial_model::protocol::features;
 use fluvial_model::resource::{KindInfo, Resource as _};
 use fluvial_model::routing::route;
 use fluvial_model::store::{Txn, TxnOutcome};
@@ -109,10 +108,7 @@ pub(crate) async fn inventory_page(
     let cluster = &storage.spec.cluster;
     let meta = &storage.metadata;
     let not_now = |message: String| ApiError::NotNow { message };
-    let needed_features = [features::DESCRIPTIONS.to_owned()];
-    if let Some(message) =
-        clusters.get(cluster).and_then(|cluster| features::cluster_too_old(cluster, &needed_features))
-    {
+    if let Some(message) = clusters.get(cluster).and_then(Cluster::upgrade_advice) {
         return Err(not_now(message));
     }
     let uri = Uri::parse(&storage.spec.uri).map_err(|error| ApiError::Internal { message: error.to_string() })?;

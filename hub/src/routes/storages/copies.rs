@@ -48,6 +48,9 @@ pub(crate) async fn remove(
     for copy in &chosen_copies {
         // Require a connected cluster. Otherwise the files would be deleted unexpectedly, whenever it reconnects.
         let cluster = state.objects.get::<Cluster>("", &copy.cluster, Consistency::Stale).await?;
+        if let Some(advice) = cluster.as_ref().and_then(|stored| stored.object.upgrade_advice()) {
+            return Err(conflict(format!("{} cannot be removed yet, because {advice}", copy.uri)));
+        }
         let cluster_state = cluster.map(|stored| stored.object.state());
         if !matches!(cluster_state, Some(ClusterState::Ready | ClusterState::Suspect)) {
             return Err(conflict(format!(

@@ -4,7 +4,6 @@
 use axum::Json;
 use axum::extract::{Path, Query, State};
 use fluvial_model::kinds::{Cluster, Storage};
-use fluvial_model::protocol::features;
 use fluvial_model::readiness::{Health, Readiness};
 use fluvial_model::reason::Reason;
 use fluvial_model::resource::Resource as _;
@@ -128,19 +127,12 @@ async fn ask_agent(
         return Err(ApiError::BadRequest(format!("only cluster \"{own_cluster}\" reaches {uri}")));
     }
 
-    // If the Storage uses an agent's cloud identity, find the clusters that lend theirs for writing. The checking
-    // cluster must then be new enough for that.
+    // If the Storage uses an agent's cloud identity, find the clusters that lend theirs for writing.
     let endpoints = lend(&state.objects, cluster, &[route::storage_endpoint(storage, uri)]).await?;
     let mut lenders = if need_identity(&endpoints) { clusters(&state.objects, true).await? } else { Vec::new() };
     lenders.retain(|cluster| {
         cluster.status.is_some() && lending::refusal_in(cluster, &endpoints, Access::Write).is_none()
     });
-    let checking_lender = lenders.iter().find(|lender| lender.metadata.name == *cluster);
-    if let Some(message) =
-        checking_lender.and_then(|cluster| features::cluster_too_old(cluster, &features::needed_to_read(&endpoints)))
-    {
-        return Err(ApiError::NotNow { message });
-    }
 
     // Ask the agent. `writable` is `None` if it could not run the check at all.
     let secrets = secrets(&state.objects, &endpoints).await?;
@@ -154,18 +146,11 @@ async fn ask_agent(
     let mut cannot_delete = false;
     let (writable, message) = match ask(state, cluster, Question::CheckStorage(question)).await {
         Ok(data) => {
-            // An older agent only writes and deletes a file, and sends an empty reply instead of a report.
-            if !data.is_empty() {
-                report =
-                    serde_json::from_slice(&data).map_err(|error| ApiError::Internal { message: error.to_string() })?;
-            }
+            report =
+                serde_json::from_slice(&data).map_err(|error| ApiError::Internal { message: error.to_string() })?;
             cannot_delete = !report.left_behind.is_empty();
             let problem = report.problem();
             (Some(problem.is_none()), problem.unwrap_or_default())
-        }
-        // Older agents do not support the request.
-        Err(AgentRequestError::Problem { problem, .. }) if problem.reason == Reason::Unsupported => {
-            (None, problem.message)
         }
         Err(AgentRequestError::Problem { problem, .. }) => {
             cannot_delete = problem.reason == Reason::NotCleanedUp;

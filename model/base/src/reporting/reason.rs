@@ -133,6 +133,8 @@ reasons! {
     AgentTooOld,
     /// No agent that could do the work answers.
     AgentUnreachable,
+    /// Two programs use different protocols.
+    NeedsUpgrade,
     /// The request could not be served now and has changed nothing, so it can be retried.
     Busy,
     CacheFailed,

@@ -13,6 +13,21 @@ fn cluster(name: &str, cloud: &str, state: ClusterState) -> Cluster {
     cluster
 }
 
+// Promise: clusters/other-protocol
+#[test]
+fn a_cluster_that_needs_an_upgrade_keeps_its_place_but_gets_no_new_one() {
+    let mut all =
+        [cluster_in_state("a", ClusterState::NeedsUpgrade, 3600), cluster_in_state("b", ClusterState::Ready, 600)];
+    all[0].status.as_mut().unwrap().protocol = Some(1);
+    let choice = ClusterChoice { count: Some(1), ..ClusterChoice::default() };
+    let failover = || Some(Failover { after: SignedDuration::from_secs(60), now: now() });
+    assert_eq!(place(&choice, &all, &["a".to_owned()], failover()).clusters, ["a"]);
+    assert_eq!(place(&choice, &all, &["a".to_owned(), "b".to_owned()], failover()).clusters, ["a"]);
+    let new = place(&choice, &all, &[], failover());
+    assert_eq!(new.clusters, ["b"]);
+    assert!(new.reasons["a"].contains("upgrade the agent of cluster \"a\""), "{:?}", new.reasons);
+}
+
 fn three() -> Vec<Cluster> {
     vec![
         cluster("a1", "a", ClusterState::Ready),

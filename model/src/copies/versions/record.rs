@@ -60,7 +60,7 @@ fn find<'a>(status: &'a DatasetStatus, found: &Found<'_>) -> Option<&'a Version>
     }
     let similar = match found.listed_as {
         Some(listing) => status.version_listed_as(listing),
-        // An older agent does not report the listing, so only the totals can be compared.
+        // Without the listing, only the totals can be compared.
         None if matches!(found.cause, Cause::Migration | Cause::Restore) => {
             status.current_version().filter(|version| (version.files, version.bytes) == (totals.files, totals.bytes))
         }

@@ -16,7 +16,6 @@ use crate::kinds::{
     Cluster, DataMigrate, Dataset, DatasetMount, DatasetMountPhase, Operation as _, OperationPhase, Storage,
 };
 use crate::protocol::desired::{JOB_MOUNTS, Work};
-use crate::protocol::features;
 use crate::protocol::report::Report;
 use crate::routing::route;
 use crate::tenancy::lending;
@@ -59,8 +58,9 @@ pub(super) fn confirm(inputs: &Inputs<'_>, next: &mut Plan) {
         let cluster = inputs.clusters.get(cluster_name);
         let work_report = report(inputs, cluster_name, work);
         let reason_for_wait = || {
-            let too_old = cluster.and_then(|cluster| features::cluster_too_old(cluster, &features::needed(work)));
-            too_old.unwrap_or_else(|| "a file is open for writing, or there is no answer".to_owned())
+            cluster
+                .and_then(Cluster::upgrade_advice)
+                .unwrap_or_else(|| "a file is open for writing, or there is no answer".to_owned())
         };
         match work {
             Work::Engine(engine) if engine.writable => {
@@ -177,10 +177,11 @@ fn unreadable(
             endpoints.first()?.uri
         ));
     }
-    let old_agent_problem = features::cluster_too_old(clusters.get(cluster)?, &features::needed_to_read(&endpoints));
     let read_only = true;
     let mounts: Vec<_> = endpoints.iter().map(|endpoint| EngineMount::native(endpoint, read_only)).collect();
-    old_agent_problem
+    clusters
+        .get(cluster)?
+        .upgrade_advice()
         .or_else(|| lending::refusal(clusters, cluster, &endpoints, lending::Access::Read))
         .or_else(|| engine?.check(&mounts).err())
 }

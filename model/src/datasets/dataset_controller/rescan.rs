@@ -259,7 +259,7 @@ fn scanner<'a>(status: &'a DatasetStatus, clusters: &BTreeMap<String, Cluster>) 
         .ok_or("no cluster has ever listed them; `fluvial dataset rescan` asks for that")?;
     match clusters.get(name).map(Cluster::state) {
         Some(ClusterState::Ready | ClusterState::Suspect) => Ok(name),
-        _ => Err(format!("cluster {name} is not connected")),
+        _ => Err(crate::routing::route::absence(name, clusters)),
     }
 }
 

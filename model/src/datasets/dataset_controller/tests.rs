@@ -3,6 +3,7 @@
 mod copy_conditions;
 mod detached;
 mod mounts;
+mod other_protocols;
 mod partial_scans;
 mod pins;
 mod relays;
@@ -497,7 +498,7 @@ fn location_is_not_ready_until_the_agent_reports_on_the_new_paths() {
     assert!(whole.covers(&[]) && whole.covers(&["test".into()]));
 
     world.add_report("a", "cache", Report::Cache(ready(String::new())));
-    assert_eq!(status(&world).phase, "Ready", "an agent that is not upgraded yet sends no digest");
+    assert_eq!(status(&world).phase, "Ready", "a stored report may have no digest");
 }
 
 #[test]
@@ -568,6 +569,7 @@ fn mount_caches_on_demand_and_placement_prefetches() {
 
     world.place_in(&["b"]);
     assert_eq!(on_demand(&world.plan()), Some(false));
+    world.add_report("b", "cache", Report::Cache(CacheReport::default()));
     let reported = MountReport { mounted: true, root: "r".into(), passthrough: true, ..MountReport::default() };
     let id = ("b".to_owned(), "mount/default/d/m".to_owned());
     world.reports.insert(id, StoredReport { generation: 1, sequence: 0, report: Report::Mount(reported) });

@@ -407,9 +407,12 @@ fn obstacle(state: &State<'_>, storage: &Storage, has_copy: bool) -> Option<Stri
     let free_bytes =
         storage.spec.capacity_bytes.map(|capacity| capacity.saturating_sub((state.inputs.used_bytes)(name)));
     let needed_bytes = state.status().total_bytes.saturating_add(state.kept_bytes());
+    let cluster = state.inputs.clusters.get(&storage.spec.cluster);
     if let Some(outage) = storage.outage() {
         Some(format!("it is unreachable ({})", outage.message))
-    } else if !state.inputs.clusters.get(&storage.spec.cluster).is_some_and(route::is_available) {
+    } else if !has_copy && let Some(advice) = cluster.and_then(crate::kinds::Cluster::upgrade_advice) {
+        Some(advice)
+    } else if !cluster.is_some_and(route::is_connected) {
         Some(format!("its cluster {} is not connected", storage.spec.cluster))
     } else if let Some(stalled_condition) =
         conditions.find(|condition| condition.kind == STALLED && condition.status == ConditionStatus::True)

@@ -9,7 +9,6 @@ use super::context::{Need, State};
 use super::{alarm, tasks};
 use crate::kinds::dataset::history::Version;
 use crate::kinds::{CopyState, DatasetCopy};
-use crate::protocol::features;
 use crate::reason::Reason;
 use crate::uri::Uri;
 
@@ -50,21 +49,11 @@ pub(super) fn sync_state(
         return SyncState::Needs(Need::Verification);
     }
 
-    // Find the kept versions that the copy lacks.
+    // Find the first kept version that the copy lacks.
     let is_missing = |version: &&Version| {
         version.number != accepted_version.number && !copy.is_some_and(|copy| copy.supplies(version))
     };
-    let mut missing_versions: Vec<&Version> = kept_versions.iter().filter(is_missing).collect();
-    let is_ahead_of = |version: &Version| copy.is_some_and(|copy| is_ahead(state, copy, version));
-    if !can_import(state, storage) {
-        // An older agent cannot add an earlier version to a copy's set-aside files. It gets a tagged version only by
-        // syncing the mirror to that version, so the tagged versions are synced in order before the accepted one.
-        missing_versions.retain(|version| !version.tags.is_empty());
-        let next_tagged_version = missing_versions.iter().find(|version| !is_ahead_of(version));
-        if !has_failed && let Some(version) = next_tagged_version {
-            return SyncState::Needs(Need::Version(version.number));
-        }
-    }
+    let missing_version = kept_versions.iter().find(is_missing);
     // A copy that is older than the rule may have lost files unnoticed. If the sources can refill it, it counts as up
     // to date only after a pass has checked it.
     let is_unwatched = |copy: &DatasetCopy| {
@@ -73,19 +62,12 @@ pub(super) fn sync_state(
     let can_refill = accepted_version.number == state.status().version && state.can_read_sources();
     let is_trusted = |copy: &DatasetCopy| copy.outage.is_none() && !(can_refill && is_unwatched(copy));
     if copy.is_some_and(|copy| is_trusted(copy) && accepted_version.roots().any(|root| copy.is_ready_with(root))) {
-        missing_versions.first().map_or(SyncState::Complete, |version| SyncState::Needs(Need::Import(version.number)))
-    } else if is_ahead_of(accepted_version) {
+        missing_version.map_or(SyncState::Complete, |version| SyncState::Needs(Need::Import(version.number)))
+    } else if copy.is_some_and(|copy| is_ahead(state, copy, accepted_version)) {
         SyncState::AwaitsSources
     } else {
         SyncState::Needs(Need::Version(accepted_version.number))
     }
-}
-
-/// Whether the Storage's agent can add an earlier version to a copy's set-aside files. True if its cluster is unknown.
-fn can_import(state: &State<'_>, storage: &str) -> bool {
-    let cluster =
-        state.inputs.storages.get(storage).and_then(|storage| state.inputs.clusters.get(&storage.spec.cluster));
-    cluster.is_none_or(|cluster| features::supports(cluster, features::KEPT_IMPORTS))
 }
 
 /// Whether a copy is newer than the version `target`, so that a sync to `target` would discard later data.

@@ -51,10 +51,7 @@ impl World {
             storages: ["one", "two", "three", "four"].into_iter().enumerate().map(storage).collect(),
             clusters: BTreeMap::from([(
                 "a".into(),
-                Cluster::from_value(
-                    &json!({ "status": { "state": "Ready", "features": crate::protocol::features::supported() } }),
-                )
-                .unwrap(),
+                Cluster::from_value(&json!({ "status": { "state": "Ready" } })).unwrap(),
             )]),
             is_rule_deleted: false,
             operations: Vec::new(),
@@ -375,17 +372,16 @@ fn a_rule_from_before_restore_points_gets_one_and_copies_nothing() {
     assert_eq!((world.after(1), world.restore_points(), world.problem()), (vec![], vec![1], String::new()));
 }
 
+// Promise: clusters/other-protocol
 #[test]
-fn an_older_agent_takes_tags_in_order_and_never_goes_back_for_one() {
+fn copies_in_a_cluster_that_needs_an_upgrade_are_not_replaced() {
     let mut world = World::protected();
-    world.status().versions[0].tags.push("v1".into());
-    world.change_source(10);
-    world.after(1);
-    world.clusters.get_mut("a").unwrap().status.as_mut().unwrap().features.clear();
-    world.rule.spec.copies = 3;
-    assert_eq!(world.settle(), ["sync@1 three", "sync@2 three"]);
-    world.status().homes[2].kept.clear();
-    assert_eq!(world.step(), ["import@1 three"]);
+    let mut other = world.clusters["a"].clone();
+    other.metadata.name = "b".into();
+    world.clusters.insert("b".into(), other);
+    world.storages.get_mut("four").unwrap().spec.cluster = "b".into();
+    world.clusters.get_mut("a").unwrap().status.as_mut().unwrap().state = crate::kinds::ClusterState::NeedsUpgrade;
+    assert!(world.settle().is_empty());
 }
 
 // If the source is lost during a pass, the rule leaves the half-updated copy as it is, and keeps the last complete

@@ -49,7 +49,8 @@ pub struct Worker {
     pub total: Candidate,
     /// The Placements that must be created for the worker to get the Workload's claims.
     pub placements: Vec<Placement>,
-    is_suspect: bool,
+    /// Its cluster gets no new work at present, but is not lost. It therefore keeps a nomination.
+    is_held_up: bool,
 }
 
 /// The dataset and version that a claim stands for. The hub's datasets have no dots in their names.
@@ -205,7 +206,10 @@ pub fn rank(inputs: &Inputs<'_>) -> Result<Option<Vec<Worker>>, String> {
             name: name.clone(),
             total: Candidate { cluster: cluster.clone(), fits: true, ..Candidate::default() },
             placements: Vec::new(),
-            is_suspect: inputs.clusters.get(cluster).is_some_and(|cluster| cluster.state() == ClusterState::Suspect),
+            is_held_up: inputs
+                .clusters
+                .get(cluster)
+                .is_some_and(|cluster| matches!(cluster.state(), ClusterState::Suspect | ClusterState::NeedsUpgrade)),
         };
         for claim in &claims {
             if let Err(why) = inputs.add(&mut worker, claim, &choice, &mut rankings) {
@@ -228,7 +232,7 @@ pub fn nominate<'a>(ranked_workers: &'a [Worker], nominated: &[String], widen: b
     let nominated_workers =
         nominated.iter().filter_map(|name| ranked_workers.iter().find(|worker| worker.name == *name));
     let mut nominees: Vec<&Worker> =
-        nominated_workers.filter(|worker| worker.total.fits || worker.is_suspect).collect();
+        nominated_workers.filter(|worker| worker.total.fits || worker.is_held_up).collect();
     if nominees.len() < MAX_NOMINATED && (widen || nominees.iter().all(|worker| !worker.total.fits)) {
         nominees.extend(ranked_workers.iter().find(|worker| worker.total.fits && !nominated.contains(&worker.name)));
     }
@@ -322,7 +326,7 @@ mod tests {
         assert_eq!(next(&workers, "a c b", true), "a c b");
         assert_eq!(next(&workers, "d gone", false), "a");
         workers[0].total.fits = false;
-        workers[0].is_suspect = true;
+        workers[0].is_held_up = true;
         assert_eq!(next(&workers, "a", false), "a c");
     }
 

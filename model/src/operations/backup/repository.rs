@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use jiff::Timestamp;
 
-use super::{answers, damage, endpoint, retention_paused};
+use super::{damage, endpoint, retention_paused};
 use crate::copies::overlaps::{self, Registry, Role, Target};
 use crate::grants::Need;
 use crate::kinds::backuprepository::{CHECK_REQUESTED, LIST_REQUESTED, PRUNE_REQUESTED};
@@ -103,7 +103,7 @@ fn choose_cluster(inputs: &Inputs<'_>) -> Option<String> {
                 &Need::Repository(repository.metadata.name.clone()),
                 inputs.clusters,
             );
-            candidates.retain(|name| inputs.clusters.get(name).is_some_and(answers));
+            candidates.retain(|name| inputs.clusters.get(name).is_some_and(crate::routing::route::is_available));
             inputs
                 .assigned
                 .and_then(|(assigned_cluster, _)| candidates.take(assigned_cluster))

@@ -207,16 +207,12 @@ fn a_backup_ends_with_its_snapshot_or_with_the_agents_reason() {
     assert_eq!((done.status.operation.phase, done.assignment), (OperationPhase::Complete, None));
     assert_eq!((done.status.bytes_read, done.status.forgotten), (7, 1));
 
-    let mut report =
+    let report =
         BackupReport::finished(Progress::default(), WrittenSnapshot { files: Some(one_failed()), ..written.clone() });
     assert_eq!(world.backup(&started, assigned, Some(&report)).status.operation.report, Some(one_failed()));
-    // The second case is the report as an older hub reads it, without the field `incomplete`.
-    for incomplete in [report.incomplete.take(), None] {
-        let done =
-            world.backup(&started, assigned, Some(&BackupReport { incomplete, ..report.clone() })).status.operation;
-        assert_eq!((done.phase, done.reason.as_str()), (OperationPhase::Failed, "Incomplete"));
-        assert!(done.message.starts_with("snapshot ffffffff; 1 failed: cold"), "{}", done.message);
-    }
+    let done = world.backup(&started, assigned, Some(&report)).status.operation;
+    assert_eq!((done.phase, done.reason.as_str()), (OperationPhase::Failed, "Incomplete"));
+    assert!(done.message.starts_with("snapshot ffffffff; 1 failed: cold"), "{}", done.message);
 
     let damaged = WrittenSnapshot { check_problems: Some(vec!["pack gone".into()]), ..written };
     let report = BackupReport { written: Some(damaged), ..BackupReport::default() };

@@ -44,7 +44,7 @@ pub(super) fn collect(inputs: &Inputs<'_>, status: &mut DataProcessStatus, is_on
     let mut outputs = BTreeSet::new();
     let mut results = Results { failure: unreadable_input(inputs), ..Results::default() };
     if status.volumes.is_empty() {
-        // An older hub started the job and recorded no volumes, so assume that the job may have written to any dataset.
+        // The stored status of a job may lack its volumes. Assume that such a job may have written to any dataset.
         datasets.values_mut().for_each(|dataset| _ = writes::record_process_end(dataset));
     }
     for (index, volume) in status.volumes.iter_mut().enumerate().filter(|(_, volume)| volume.mode != VolumeMode::Pinned)

@@ -249,12 +249,11 @@ fn process_fails_if_a_dataset_to_mount_stays_missing() {
 
 // Promise: processes/unpinned
 #[test]
-fn a_new_version_fails_only_a_process_whose_agent_cannot_pin() {
-    for (features, pin, reason) in
-        [(crate::protocol::features::supported(), "1", "Processed"), (Vec::new(), "", "DatasetChanged")]
-    {
+fn a_new_version_fails_only_a_process_whose_cache_cannot_pin() {
+    let engine = json!([{ "name": "alluxio", "cluster": "machine", "ready": true }]);
+    for (engines, pin, reason) in [(json!([]), "1", "Processed"), (engine, "", "DatasetChanged")] {
         let mut process = Fixture::new(json!({}));
-        process.clusters.get_mut("machine").unwrap().status.as_mut().unwrap().features = features;
+        process.known().engines = serde_json::from_value(engines).unwrap();
         process.step();
         process.mounted(DatasetMountPhase::Mounted);
         process.known().version = 2;
@@ -384,9 +383,6 @@ impl Fixture {
         let mut played = Self::new(spec);
         played.operation.spec.dataset.namespace = Some("other".to_owned());
         played.dataset.spec.access_modes = vec!["ReadWriteMany".to_owned()];
-        for cluster in played.clusters.values_mut() {
-            cluster.status.as_mut().unwrap().features = crate::protocol::features::supported();
-        }
         played
     }
 

@@ -9,7 +9,6 @@ use crate::datasets::dataset_controller::rescan;
 use crate::kinds::dataprocess::{ClaimedDataset, JobVolume, VolumeMode};
 use crate::kinds::dataset::history::VersionId;
 use crate::kinds::{Cluster, Dataset};
-use crate::protocol::features;
 use crate::reason::Reason;
 use crate::registration;
 use crate::routing::{reads, route};
@@ -68,17 +67,18 @@ fn volume(inputs: &Inputs<'_>, cluster: &Cluster, claim: &ClaimedDataset) -> Res
     versions::start_history(&mut status, inputs.now);
     let namespace = claim.shared().map_or("", |(namespace, _)| namespace);
     let version_id = |version| VersionId { namespace: namespace.to_owned(), ..dataset.version_id(version) };
-    let pinned_volume = |claim: String, start: VersionId| {
-        if let Some(why) = features::cluster_too_old(cluster, &[features::VERSIONS.to_owned()]) {
-            return Err(Unresolved::Waits(why));
-        }
-        Ok(JobVolume { claim, start, mode: VolumeMode::Pinned, write_token: None, awaited_scan: None })
+    let pinned_volume = |claim: String, start: VersionId| JobVolume {
+        claim,
+        start,
+        mode: VolumeMode::Pinned,
+        write_token: None,
+        awaited_scan: None,
     };
     if let Some(reference) = &claim.version {
         let version = status
             .resolve_at(reference, inputs.now)
             .map_err(|why| Unresolved::Fails(Reason::NoSuchVersion, format!("dataset {name} {why}")))?;
-        return pinned_volume(format!("{name}@{reference}"), version_id(version));
+        return Ok(pinned_volume(format!("{name}@{reference}"), version_id(version)));
     }
     // Wait for at most one scan of reported changes, so that a constantly changing dataset does not delay the job for
     // ever.
@@ -89,7 +89,7 @@ fn volume(inputs: &Inputs<'_>, cluster: &Cluster, claim: &ClaimedDataset) -> Res
     let version = current_version
         .ok_or_else(|| Unresolved::Waits(format!("waiting until the sources of dataset {name} are listed")))?;
     if claim.shared().is_some() {
-        return pinned_volume(name.clone(), version_id(version));
+        return Ok(pinned_volume(name.clone(), version_id(version)));
     }
 
     // Only the native cache can pin a version. Other caches follow the dataset.
@@ -97,7 +97,7 @@ fn volume(inputs: &Inputs<'_>, cluster: &Cluster, claim: &ClaimedDataset) -> Res
         && !registration::is_served_by_fluid(dataset, &cluster.metadata.name);
     let mode = if !claim.read_only && status.rollback.is_none() && is_writable(dataset, cluster, is_native) {
         VolumeMode::Writable
-    } else if is_native && features::supports(cluster, features::VERSIONS) {
+    } else if is_native {
         VolumeMode::Pinned
     } else {
         VolumeMode::Following

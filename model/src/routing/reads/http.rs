@@ -39,10 +39,8 @@ impl Answer {
     /// Decides the response from the request's conditional and range headers. `tag` is the file's entity tag, and
     /// `header` looks up a request header by its lower-case name.
     pub fn decide<'a>(file: &File, tag: &str, header: impl Fn(&'static str) -> Option<&'a str>) -> Self {
-        // Clients may still hold the tags that earlier releases made from digests.
-        let legacy_tag = file.digest.map(|digest| format!("b3-{digest}"));
         let modified = modified(file);
-        let is_tag = |text: &str| [Some(tag), legacy_tag.as_deref()].contains(&Some(text.trim_matches('"')));
+        let is_tag = |text: &str| text.trim_matches('"') == tag;
         // Whether the header `name` lists the file's tag; `None` if the request lacks that header.
         let lists_tag = |name, accepts_weak: bool| {
             let matches = |text: &str| {

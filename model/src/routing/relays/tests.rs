@@ -16,7 +16,6 @@ fn fleet(addresses: [&str; 2], hub_relay: Option<&HubRelay>) -> BTreeMap<String,
         let mut cluster = Cluster::new("", name, ClusterSpec::default());
         cluster.status = Some(ClusterStatus {
             address: address.to_owned(),
-            features: features::supported(),
             hub_relay: hub_relay.cloned(),
             ..ClusterStatus::default()
         });
@@ -49,8 +48,6 @@ fn a_hub_connects_agents_that_have_no_address_for_each_other() {
         assert!(text.starts_with(expected), "{addresses:?}: {text}");
     }
     let mut clusters = fleet([SERVICE, SERVICE], Some(&hub));
-    status(&mut clusters, "a").features.clear();
-    assert!(path(&clusters).unwrap_err().contains("the agent of a is too old"));
     status(&mut clusters, "a").public_address = "a.example:1".to_owned();
     assert_eq!(path(&clusters).unwrap().describe(), "directly, at a.example:1");
 }

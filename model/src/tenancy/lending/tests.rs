@@ -6,7 +6,6 @@ use super::*;
 use crate::engines;
 use crate::kinds::Dataset;
 use crate::protocol::desired::{DatasetKey, RemoveWork};
-use crate::protocol::features;
 use crate::registration::CLUSTER_LABEL;
 use crate::routing::route;
 
@@ -111,7 +110,6 @@ fn a_storage_lends_only_to_what_the_hub_derives_from_it() {
     assert!(
         !is_lent(&for_cluster(&lent(), "a", &assigned)) && !is_lent(&for_cluster(&Loans::default(), "b", &assigned))
     );
-    assert_eq!(features::needed(&assigned), [features::AGENT_IDENTITY]);
 }
 
 #[test]

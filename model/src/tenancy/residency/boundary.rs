@@ -11,7 +11,6 @@ use crate::meta::ObjectMeta;
 use crate::protocol::desired::{
     Endpoint, FolderAccess, JOB_MOUNTS, JobNetwork, MigrateWork, PausedWork, ProcessWork, RestoreWork, Task, Work,
 };
-use crate::protocol::features;
 use crate::tenancy::{folders, lending};
 use crate::uri::Uri;
 
@@ -266,7 +265,7 @@ impl<'a> Boundary<'a> {
     /// must be the dataset's own boundary.
     ///
     /// # Errors
-    /// The missing grant, or a message that the agent is too old to enforce folder grants.
+    /// The missing grant.
     pub fn for_request(
         &self,
         dataset: &Dataset,
@@ -287,11 +286,9 @@ impl<'a> Boundary<'a> {
         if endpoints.iter().all(|endpoint| endpoint.folder_access.granted().is_none()) {
             return Ok(endpoints);
         }
-        // The endpoints are limited to granted folders, so their paths must be granted and the agent must enforce that.
-        let too_old =
-            || features::cluster_too_old(self.clusters.get(cluster)?, &[features::GRANTED_FOLDERS.to_owned()]);
+        // The endpoints are limited to granted folders, so their paths must be granted.
         let missing_grants = self.missing_folders(cluster, endpoints.iter().flat_map(confined_paths));
-        match self.scope.lacks(&missing_grants).or_else(too_old) {
+        match self.scope.lacks(&missing_grants) {
             Some(why) => Err(why),
             None => Ok(endpoints),
         }

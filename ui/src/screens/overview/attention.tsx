@@ -34,7 +34,9 @@ const IS_UNRESOLVED = `o.phase = 'Failed' and o.problem is null and not exists (
 /** Queries for the columns of a `Finding`, and the screens that list all their rows. */
 const CHECKS: [sql: string, all?: string][] = [
   [
-    `select 'Cluster', '', name, state, 'Its agent does not answer.', last_seen from clusters where state in ('Unreachable', 'Suspect')`,
+    `select 'Cluster', '', name, state,
+      iif(state = 'NeedsUpgrade', 'Its agent and the hub use different protocols.', 'Its agent does not answer.'), last_seen
+      from clusters where state in ('Unreachable', 'Suspect', 'NeedsUpgrade')`,
     '#/clusters',
   ],
   [`select 'Storage', '', name, state, problem, unreachable_since from storages where state != 'Ready'`, '#/storages'],

@@ -13,7 +13,7 @@ type Region = { cloud: string; region: string } & Record<(typeof SUMS)[number], 
 type Row = Pick<Region, 'cloud' | 'region'> & Partial<Region>;
 
 const PLACE = `coalesce(cloud, '') as cloud, coalesce(region, '') as region`;
-const OF_FLEET = `select ${PLACE}, count(*) as clusters, sum(state in ('Suspect', 'Unreachable')) as unwell, total(used_bytes) as caches, 0 as copies
+const OF_FLEET = `select ${PLACE}, count(*) as clusters, sum(state in ('Suspect', 'NeedsUpgrade', 'Unreachable')) as unwell, total(used_bytes) as caches, 0 as copies
   from clusters group by 1, 2
   union all select ${PLACE}, 0, 0, 0, total(used_bytes) from storages group by 1, 2`;
 /** Stands for the cloud of a server whose place is not known. No label can have this value. */

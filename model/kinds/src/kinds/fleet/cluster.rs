@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use fluvial_base::compatibility;
 use jiff::Timestamp;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -152,6 +153,10 @@ pub struct ClusterStatus {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<crate::schema::Time>")]
     pub state_since: Option<Timestamp>,
+    /// When the agent came into contact, if the state has only changed between Ready and NeedsUpgrade since.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<crate::schema::Time>")]
+    pub connected_since: Option<Timestamp>,
     pub observed_generation: i64,
     /// When the hub last heard from the agent; kept to within a minute while the cluster is Ready.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -266,8 +271,34 @@ impl Cluster {
         self.status.as_ref().map_or(ClusterState::Pending, |s| s.state)
     }
 
+    /// When the cluster entered its state, not counting changes between `Ready` and `NeedsUpgrade`.
+    pub fn contact_since(&self) -> Option<Timestamp> {
+        self.status.as_ref().and_then(|status| status.connected_since.or(status.state_since))
+    }
+
+    /// Says which side to upgrade, if the state is `NeedsUpgrade`.
+    pub fn upgrade_advice(&self) -> Option<String> {
+        let status = self.status.as_ref().filter(|status| status.state == ClusterState::NeedsUpgrade)?;
+        Some(upgrade_advice(&self.metadata.name, status.protocol))
+    }
+
+    /// The state for a message, with the advice if it is `NeedsUpgrade`.
+    pub fn describe_state(&self) -> String {
+        let state = self.state().as_str();
+        self.upgrade_advice().map_or_else(|| state.to_owned(), |advice| format!("{state} ({advice})"))
+    }
+
     /// The boot ID and mount namespace of the cluster's agent, if the agent has reported them.
     pub fn machine(&self) -> Option<&str> {
         self.status.as_ref().map(|status| status.machine.as_str()).filter(|machine| !machine.is_empty())
     }
+}
+
+/// What to tell the user about the cluster `name`, whose state is `NeedsUpgrade` and whose agent uses `protocol`.
+pub(crate) fn upgrade_advice(name: &str, protocol: Option<u32>) -> String {
+    let agent = format!("the agent of cluster \"{name}\"");
+    // The state follows the number by up to a second.
+    protocol
+        .and_then(|number| compatibility::mismatch("the hub", &agent, number))
+        .unwrap_or_else(|| format!("{agent} is reconnecting after an upgrade"))
 }

@@ -5,6 +5,7 @@
 use fluvial_base::reason::Reason;
 use serde_json::Value;
 
+use crate::kinds::cluster::upgrade_advice;
 use crate::kinds::dataset::scanned;
 
 /// The object has reached the state that its spec asks for.
@@ -287,8 +288,14 @@ fn cluster(_: Server, object: &Value) -> Finding {
     let status = &object["status"];
     let state = text_or(&status["state"], "Pending");
     let awaits_approval = status["applicant"].is_object() && object["spec"]["approval"] != "Approved";
+    let advice;
     let (health, message) = match state {
         "Ready" => (Health::Ready, "its agent is connected"),
+        "NeedsUpgrade" => {
+            let protocol = status["protocol"].as_u64().and_then(|number| u32::try_from(number).ok());
+            advice = upgrade_advice(text(&object["metadata"]["name"]), protocol);
+            (Health::Stalled, advice.as_str())
+        }
         "Suspect" => (Health::Reconciling, "its agent has missed heartbeats"),
         "Unreachable" => (Health::Stalled, "its agent is silent: check that it runs and reaches the hubs"),
         _ if awaits_approval => {

@@ -17,10 +17,9 @@ use crate::engines::{Access, NATIVE};
 use crate::file_report::Summary;
 use crate::kinds::cachelocation::{CacheLocationSpec, VersionCacheStatus};
 use crate::kinds::dataset::annotations;
-use crate::kinds::{CacheLocation, CacheLocationStatus, ClusterState};
+use crate::kinds::{CacheLocation, CacheLocationStatus, Cluster, ClusterState};
 use crate::owner::Owner;
 use crate::protocol::desired::{CacheWork, ExternalCache, PinnedVersion, Work};
-use crate::protocol::features;
 use crate::protocol::report::{CachePhase, CacheReport, CacheVerification, Report, StoredReport};
 use crate::registration;
 use crate::routing::route;
@@ -38,9 +37,7 @@ pub(crate) fn plan<'a>(inputs: &Inputs<'a>, routes: &Routes<'_>, pins: &Pins<'a>
         // Pods on Kubernetes read through PersistentVolumeClaims instead of DatasetMounts.
         let has_claims = cluster_object.is_some_and(|cluster| !mountable::can_mount(cluster));
         let lost_tags = if has_claims { notices::settle_tags(&next.status, &mut desired_cache) } else { Vec::new() };
-        let shows_notices =
-            has_claims && cluster_object.is_some_and(|cluster| features::supports(cluster, features::RELEASED_CACHES));
-        let notices = if shows_notices {
+        let notices = if has_claims {
             notices::collect(&next.status, pins, &cluster, &desired_cache)
         } else {
             Default::default()
@@ -70,7 +67,7 @@ pub(crate) fn plan<'a>(inputs: &Inputs<'a>, routes: &Routes<'_>, pins: &Pins<'a>
             objects_work.or_else(|| followed.as_ref().map(followed_version)).or_else(|| newest_pin(&desired_cache));
         let work = main_work.map(|main_work| {
             let probes = used_routes.iter().filter_map(|route| route.probe.clone()).collect();
-            let outdated = notice(inputs, &cluster, failure.clone());
+            let outdated = failure.clone().unwrap_or_default();
             cache_work(inputs, next, &cluster, &desired_cache, CacheWork { probes, outdated, notices, ..main_work })
         });
 
@@ -94,6 +91,11 @@ pub(crate) fn plan<'a>(inputs: &Inputs<'a>, routes: &Routes<'_>, pins: &Pins<'a>
         } else if let (None, Some(refused)) = (&work, desired_cache.refused.first()) {
             status.phase = refused.phase.clone();
             status.message = refused.message.clone();
+        }
+        if status.message.is_empty()
+            && let Some(advice) = cluster_object.and_then(Cluster::upgrade_advice)
+        {
+            status.message = advice;
         }
         if status.message.is_empty()
             && let Some(work) = &work
@@ -134,13 +136,6 @@ fn explain_route(route: Option<&Route>, phase: &mut String, message: &mut String
         message.clone_from(obstacle);
     }
     (route.description.clone(), route.relayed.as_ref().map(|relayed| relayed.relay.cluster.clone()).unwrap_or_default())
-}
-
-/// Returns `text` for the status of a Kubernetes cluster's Dataset. Empty if the cluster's agent is too old to show it.
-fn notice(inputs: &Inputs<'_>, cluster: &str, text: Option<String>) -> String {
-    let shows_it =
-        inputs.clusters.get(cluster).is_some_and(|cluster| features::supports(cluster, features::RELAYED_CACHES));
-    if shows_it { text.unwrap_or_default() } else { String::new() }
 }
 
 /// A partial cache assignment for a cluster whose engine stores objects, and so reads no source. `None` if the cluster
@@ -233,23 +228,17 @@ fn cache_work(
     let write_hold = if engine.is_none() && !write_targets.is_empty() { next.status.write_hold.as_ref() } else { None };
     // Unreadable source files are reported only to the cluster that has registered the Dataset.
     let is_own_cluster = registration::cluster_of(inputs.dataset) == Some(cluster);
-    let shows_owners =
-        inputs.clusters.get(cluster).is_some_and(|cluster| features::supports(cluster, features::VOLUME_OWNERS));
-    let failure_report =
-        next.status.report.as_ref().filter(|report| shows_owners && is_own_cluster && report.failed > 0);
+    let failure_report = next.status.report.as_ref().filter(|report| is_own_cluster && report.failed > 0);
     CacheWork {
         dataset: key(inputs.dataset),
-        verification: requested_verification(inputs)
-            .filter(|_| can_verify(inputs, cluster))
-            .cloned()
-            .unwrap_or_default(),
+        verification: requested_verification(inputs).cloned().unwrap_or_default(),
         versions,
         released: desired.is_released && !main_work.only_pinned,
         on_demand: prefetched_paths.is_none(),
         paths: prefetched_paths.unwrap_or_default(),
         pinned: placements.iter().any(|placement| placement.spec.pinned),
         own: is_own_cluster,
-        owner: if shows_owners { owner(inputs) } else { None },
+        owner: owner(inputs),
         unreadable: failure_report.map(Summary::line).unwrap_or_default(),
         served_by_fluid: !is_placed && registration::is_served_by_fluid(inputs.dataset, cluster),
         replicas,
@@ -258,7 +247,7 @@ fn cache_work(
         load_first: if external.is_none() { annotations::load_first(&inputs.dataset.metadata) } else { None },
         external,
         write_targets,
-        read_only_reason: if has_pods { notice(inputs, cluster, refusal) } else { String::new() },
+        read_only_reason: if has_pods { refusal.unwrap_or_default() } else { String::new() },
         read_only_paths,
         hold: write_hold.map(|hold| hold.id.clone()),
         ..main_work
@@ -297,10 +286,6 @@ fn requested_verification<'a>(inputs: &Inputs<'a>) -> Option<&'a String> {
     (1..=MAX_REQUEST_BYTES).contains(&request.len()).then_some(request)
 }
 
-fn can_verify(inputs: &Inputs<'_>, cluster: &str) -> bool {
-    inputs.clusters.get(cluster).is_some_and(|cluster| features::supports(cluster, features::CACHE_VERIFICATION))
-}
-
 /// The result of the last requested verification of a cluster's cache, or the reason why it is skipped. `None` if none
 /// was requested, or the result is still to come.
 fn verification(inputs: &Inputs<'_>, cluster: &str, work: Option<&CacheWork>) -> Option<CacheVerification> {
@@ -320,7 +305,6 @@ fn verification(inputs: &Inputs<'_>, cluster: &str, work: Option<&CacheWork>) ->
         Some(_) if inputs.clusters.get(cluster).is_none_or(|cluster| cluster.state() != ClusterState::Ready) => {
             "its cluster is not Ready"
         }
-        Some(_) if !can_verify(inputs, cluster) => "its agent is too old",
         Some(_) => return None,
     };
     Some(CacheVerification { request: request.clone(), skipped: skipped.to_owned(), ..CacheVerification::default() })

@@ -11,7 +11,6 @@ use crate::datasets::dataset_controller::context::{Inputs, Plan, WorkById};
 use crate::kinds::DatasetStatus;
 use crate::kinds::dataset::history::Version;
 use crate::protocol::desired::{CacheWork, Work};
-use crate::protocol::features;
 use crate::routing::reads;
 
 /// How many caches are recorded for a version. A dataset may be placed in thousands of clusters.
@@ -87,16 +86,15 @@ pub(crate) fn awaits_scan(status: &DatasetStatus, version: &Version) -> bool {
 
 /// Updates each version's list of the clusters that have all of it cached. The assignments must be final.
 pub(crate) fn record(inputs: &Inputs<'_>, routes: &Routes<'_>, next: &mut Plan) {
-    let can_serve_as_source = |cluster: &str| {
-        inputs.clusters.get(cluster).is_some_and(|cluster| features::supports(cluster, features::CACHE_SOURCES))
-    };
     for version in &mut next.status.versions {
         let complete_clusters = routes.complete_caches(version);
         if version.cached_in.is_empty() && complete_clusters.is_empty() {
             continue;
         }
         let assigned_clusters = next.assignments.iter().filter_map(|(cluster, WorkById(work))| match work {
-            Work::Cache(work) if keeps_all(work, version) && can_serve_as_source(cluster) => Some(cluster.as_str()),
+            Work::Cache(work) if keeps_all(work, version) && inputs.clusters.contains_key(cluster) => {
+                Some(cluster.as_str())
+            }
             _ => None,
         });
         let assigned_clusters: BTreeSet<&str> = assigned_clusters.collect();

@@ -5,7 +5,6 @@ use super::routes::{Route, Routes};
 use crate::datasets::dataset_controller::context::Inputs;
 use crate::kinds::dataset::history::Version;
 use crate::protocol::desired::Fallback;
-use crate::protocol::features;
 use crate::routing::fallbacks;
 use crate::routing::route::{self, Source};
 
@@ -57,9 +56,8 @@ pub(crate) fn find(
         Err(why) => format!("the cluster {why}"),
     };
 
-    // An older version can be substituted only without an external engine, and only by a recent agent.
-    let has_recent_agent = cluster_object.is_some_and(|cluster| features::supports(cluster, features::RELAYED_CACHES));
-    if status.engine_in(cluster).is_some() || !has_recent_agent {
+    // An older version can be substituted only without an external engine.
+    if status.engine_in(cluster).is_some() || cluster_object.is_none() {
         return Some(Err(why));
     }
     let follow_if_reachable = |version: &Version| {

@@ -10,7 +10,6 @@ use crate::datasets::unlisted;
 use crate::engines::Access;
 use crate::kinds::{Cluster, DatasetMount, DatasetMountPhase, DatasetMountStatus};
 use crate::protocol::desired::{DatasetKey, Endpoint, MountWork, PausedWork, Work};
-use crate::protocol::features;
 use crate::protocol::report::{MountReport, Report};
 use crate::reason::Reason;
 use crate::routing::route;
@@ -76,7 +75,7 @@ pub(crate) fn plan(inputs: &Inputs<'_>, routes: &Routes<'_>, pins: &Pins<'_>, ne
             (_, None) => waits(unlisted::waiting_message(&next.status)),
             (_, Some(Err(why))) => fails(why.clone()),
             (_, Some(Ok(followed))) => {
-                let work = Work::Mount(read_only(inputs, next, mount, &followed.root, &followed.route.endpoints()));
+                let work = Work::Mount(read_only(inputs, next, mount, &followed.root));
                 let reported_state = assign(inputs, next, mount, work, &mut status);
                 // A working mount of an outdated version says why it does not show the current one.
                 match (once_readable(mount, Some(&followed.route), reported_state), &followed.outdated) {
@@ -108,7 +107,7 @@ fn assign_pinned(
         }
         Some(Ok(pin)) => {
             let root = pins::mounted_root(mount, pin);
-            let work = Work::Mount(MountWork { pinned: true, ..read_only(inputs, next, mount, root, &pin.sources) });
+            let work = Work::Mount(MountWork { pinned: true, ..read_only(inputs, next, mount, root) });
             let reported = assign(inputs, next, mount, work, status);
             status.version = Some(pin.number);
             status.root = Some(root.clone());
@@ -160,13 +159,12 @@ fn with_targets(
         allow_other: mount.spec.allow_other,
         top_mode: None,
         folder_access: Default::default(),
-        cache_features: Vec::new(),
         hold: if has_engine { None } else { next.status.write_hold.as_ref().map(|hold| hold.id.clone()) },
     }
 }
 
 /// The assignment of a read-only mount that shows the version `root` from the native cache.
-fn read_only(inputs: &Inputs<'_>, next: &Plan, mount: &DatasetMount, root: &str, sources: &[Endpoint]) -> MountWork {
+fn read_only(inputs: &Inputs<'_>, next: &Plan, mount: &DatasetMount, root: &str) -> MountWork {
     MountWork {
         dataset: key(inputs.dataset),
         mount: mount.metadata.uid.clone(),
@@ -182,7 +180,6 @@ fn read_only(inputs: &Inputs<'_>, next: &Plan, mount: &DatasetMount, root: &str,
         allow_other: mount.spec.allow_other,
         top_mode: next.status.top_mode,
         folder_access: Default::default(),
-        cache_features: features::needed_to_read(sources),
         hold: None,
     }
 }
@@ -229,7 +226,6 @@ pub fn paused_mount(mount: &DatasetMount, cluster: &Cluster, boundary: &Boundary
         allow_other: mount.spec.allow_other,
         top_mode: None,
         folder_access: boundary.folder_access(&mount.spec.cluster),
-        cache_features: Vec::new(),
         hold: None,
     }));
     if mount.metadata.deletion_timestamp.is_some()
@@ -256,7 +252,9 @@ fn assign(
     if mount.metadata.deletion_timestamp.is_none() {
         next.assignments.insert((mount.spec.cluster.clone(), WorkById(work)));
     }
-    mount_report.map_or((DatasetMountPhase::Mounting, String::new()), |mount_report| apply_report(status, mount_report))
+    let (phase, message) = mount_report
+        .map_or((DatasetMountPhase::Mounting, String::new()), |mount_report| apply_report(status, mount_report));
+    (phase, inputs.clusters.get(&mount.spec.cluster).and_then(Cluster::upgrade_advice).unwrap_or(message))
 }
 
 /// Another mount of the dataset on the same directory that takes precedence, if any.

@@ -16,7 +16,6 @@ use crate::kinds::{Cluster, DataProcess, DatasetMount, Placement};
 use crate::loss;
 use crate::meta::ConditionStatus;
 use crate::protocol::desired::{Fallback, PinnedVersion};
-use crate::protocol::features;
 use crate::reason::Reason;
 use crate::registration;
 use crate::resource::Resource as _;
@@ -191,11 +190,6 @@ impl<'a> Resolver<'a> {
     /// copy that has all of it.
     fn serve(&mut self, version: &Version, cluster: &str, was_pinned: bool) -> Pin {
         let Inputs { storages, clusters, .. } = *self.inputs;
-        let needed_features = [features::VERSIONS.to_owned()];
-        if let Some(why) = clusters.get(cluster).and_then(|member| features::cluster_too_old(member, &needed_features))
-        {
-            return Err(Refusal::Waits(why));
-        }
         let dataset = &self.routes.dataset;
         let tags = if version.tags.is_empty() { String::new() } else { format!(" ({})", version.tags.join(", ")) };
         let version_label = format!("version {}{tags} of dataset \"{}\"", version.number, dataset.metadata.name);

@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::datasets::dataset_controller::context::{Inputs, Plan, WorkById, key};
 use crate::kinds::cachelocation::ClaimProblem;
 use crate::protocol::desired::Work;
-use crate::protocol::features;
 use crate::protocol::report::{CacheReport, Problem, Report, numbered_claim};
 use crate::reason::Reason;
 
@@ -31,12 +30,8 @@ pub(crate) fn explain(inputs: &Inputs<'_>, next: &mut Plan) {
             // Placement for that claim would otherwise look ready until this status is written again.
             references.insert("");
             // If a tag has moved, the report may still describe the previous version's claim. So look the claim up
-            // together with its version number, if the agent is new enough to report that.
-            let reports_version_numbers = inputs
-                .clusters
-                .get(cluster)
-                .is_some_and(|cluster| features::supports(cluster, features::RELEASED_CACHES));
-            let work = if reports_version_numbers { work_by_cluster.get(cluster) } else { None };
+            // together with its version number.
+            let work = work_by_cluster.get(cluster);
             for reference in references {
                 let pinned_version = work.and_then(|work| work.version(reference));
                 let key = pinned_version

@@ -325,7 +325,6 @@ mod tests {
             assert_eq!((mount.mount_point.as_str(), mount.endpoint.options["own"].as_str()), (point, "1"));
             for (_, WorkById(work)) in &next.assignments {
                 assert!(work.endpoints().all(|endpoint| endpoint.uri.is_engine()), "{point}");
-                assert!(crate::protocol::features::needed(work).is_empty(), "{point}");
             }
         }
     }

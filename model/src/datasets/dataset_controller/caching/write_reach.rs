@@ -5,7 +5,6 @@ use crate::datasets::dataset_controller::context::{Inputs, key};
 use crate::endpoint::is_service_name;
 use crate::kinds::DatasetStatus;
 use crate::protocol::desired::{CacheWork, Endpoint, place_id, write_probe_id};
-use crate::protocol::features;
 use crate::protocol::report::{Reach, Report};
 
 #[derive(Debug, Default)]
@@ -37,10 +36,8 @@ pub(crate) fn find(
     if is_relayed || targets.iter().any(|target| is_service_name(target.server())) {
         return WriteReach { probe: None, is_cut_off: true };
     }
-    let can_probe =
-        inputs.clusters.get(cluster).is_some_and(|cluster| features::supports(cluster, features::RELAYED_CACHES));
     // A cache without fallbacks needs no separate test, because its test for reading tries the same buckets.
-    if !can_probe || cache.fallbacks.is_empty() || !cache.places().any(is_target) {
+    if cache.fallbacks.is_empty() || !cache.places().any(is_target) {
         return WriteReach::default();
     }
     let probe_id = write_probe_id(targets);

@@ -13,7 +13,6 @@ use crate::kinds::{CopyState, Dataset, DatasetCopy, DatasetStatus, Storage};
 use crate::manifest::short_hash;
 use crate::meta::ConditionStatus;
 use crate::protocol::desired::{Endpoint, KeepWork, Work};
-use crate::protocol::features;
 use crate::protocol::preconditions::Preconditions;
 use crate::protocol::report::{Inventory, KeepReport, Report};
 use crate::routing::route;
@@ -119,12 +118,6 @@ fn maintain(inputs: &Inputs<'_>, next: &mut Plan, copy: &mut DatasetCopy, storag
         let attempt = fingerprint(copy, storage, &task);
         copy.keeping.failure = failure.map(|message| MaintenanceFailure { attempt, message });
     }
-    if inputs.clusters.get(&copy.cluster).is_some_and(|cluster| !features::supports(cluster, features::KEPT_IMPORTS)) {
-        // An older agent cannot compare manifests. The candidates are recorded as not found, so that their tags do not
-        // stay pending.
-        let candidates = candidates::due(inputs.dataset, &next.status, copy);
-        candidates::record(&mut next.status.versions, copy, &candidates, &[]);
-    }
 
     // Start the next task, unless it has already failed in the same circumstances.
     let Some(task) = due(inputs, &next.status, copy) else {
@@ -136,10 +129,10 @@ fn maintain(inputs: &Inputs<'_>, next: &mut Plan, copy: &mut DatasetCopy, storag
     {
         return Err(format!("{}; it is tried again after the next sync or verification", failure.message));
     }
-    // Syncs wait for maintenance, so a task is started only if its cluster is connected and supports it.
-    let cluster = inputs.clusters.get(&task.cluster).filter(|cluster| route::is_available(cluster));
-    let cluster = cluster.ok_or_else(|| format!("cluster {} is not connected", task.cluster))?;
-    features::cluster_too_old(cluster, &[features::KEPT_VERSIONS.to_owned()]).map_or(Ok(()), Err)?;
+    // Syncs wait for maintenance, so a task is started only if its cluster is available.
+    if !inputs.clusters.get(&task.cluster).is_some_and(route::is_available) {
+        return Err(route::absence(&task.cluster, inputs.clusters));
+    }
     if copy.outage.is_some() {
         return Err(format!("it is {}", copy.state_name().to_lowercase()));
     }

@@ -21,7 +21,6 @@ use crate::kinds::{Cluster, CopyState, Dataset, DatasetCopy, DatasetStatus, Stor
 use crate::manifest::short_hash;
 use crate::meta::ConditionStatus;
 use crate::protocol::desired::{ClaimWork, DescribeWork, Work};
-use crate::protocol::features;
 use crate::protocol::preconditions::Preconditions;
 use crate::protocol::report::Report;
 use crate::routing::route;
@@ -119,7 +118,7 @@ pub(crate) fn is_pending(
         && copy.outage.is_none()
         && state.failure.is_none()
         && !is_maintenance_blocked
-        && can_write_descriptions(clusters, &copy.cluster)
+        && clusters.get(&copy.cluster).is_some_and(route::is_available)
         && state.written.is_none_or(|entry| entry.hash != wanted_hash(dataset, status, copy, storage))
 }
 
@@ -147,13 +146,6 @@ fn may_be_public(inputs: &Inputs<'_>, copy: &DatasetCopy) -> bool {
 /// failed write is retried without waiting.
 fn attempt(inputs: &Inputs<'_>, copy: &DatasetCopy, storage: &Storage) -> String {
     short_hash(&format!("{} {}", basis(inputs, copy), storage.metadata.generation), 16)
-}
-
-/// Whether a cluster is available and its agent can write descriptions.
-fn can_write_descriptions(clusters: &BTreeMap<String, Cluster>, cluster: &str) -> bool {
-    clusters
-        .get(cluster)
-        .is_some_and(|cluster| route::is_available(cluster) && features::supports(cluster, features::DESCRIPTIONS))
 }
 
 /// Records the result of the running write of a copy's description, and ends the pause after a failure when a retry is
@@ -187,7 +179,9 @@ fn record_write_result(inputs: &Inputs<'_>, copy: &DatasetCopy, storage: &Storag
         _ if write.deadline <= inputs.now => {
             format!("cluster {} has not written it in {WRITE_TIMEOUT:#}", write.cluster)
         }
-        _ if write.entry.basis == basis(inputs, copy) && can_write_descriptions(inputs.clusters, &write.cluster) => {
+        _ if write.entry.basis == basis(inputs, copy)
+            && inputs.clusters.get(&write.cluster).is_some_and(route::is_available) =>
+        {
             state.writing = Some(write);
             return;
         }
@@ -233,8 +227,8 @@ fn begin_write(
     if last_entry.is_some_and(|entry| entry.hash == hash) {
         return None;
     }
-    let cluster = ownership::executor(inputs, copy, features::DESCRIPTIONS);
-    if !can_write_descriptions(inputs.clusters, &cluster) {
+    let cluster = ownership::executor(inputs, copy);
+    if !inputs.clusters.get(&cluster).is_some_and(route::is_available) {
         return None;
     }
 

@@ -9,7 +9,6 @@ use crate::kinds::{CopyState, DatasetCopy, DatasetStatus};
 use crate::manifest::short_hash;
 use crate::meta::ConditionStatus;
 use crate::protocol::desired::{ClaimWork, Work};
-use crate::protocol::features;
 use crate::protocol::preconditions::Preconditions;
 use crate::protocol::report::{ClaimReport, Report};
 use crate::reason::Reason;
@@ -66,21 +65,13 @@ pub(crate) fn preconditions(
     }
 }
 
-/// Whether a cluster's agent is new enough to read and write the claims of copies.
-pub(crate) fn knows_claims(inputs: &Inputs<'_>, cluster: &str) -> bool {
-    inputs.clusters.get(cluster).is_some_and(|cluster| features::supports(cluster, features::CLAIMS))
-}
-
-/// The cluster whose agent works on a copy's claim. It must be connected, support `feature` and be granted the copy.
+/// The cluster whose agent works on a copy's claim. It must be available and be granted the copy.
 ///
 /// The copy's own cluster is preferred, and is also returned if no cluster qualifies.
-pub(crate) fn executor(inputs: &Inputs<'_>, copy: &DatasetCopy, feature: &str) -> String {
+pub(crate) fn executor(inputs: &Inputs<'_>, copy: &DatasetCopy) -> String {
     let source = route::copy_source(copy, inputs.storages);
     let is_able = |name: &&String| {
-        inputs
-            .clusters
-            .get(*name)
-            .is_some_and(|cluster| route::is_available(cluster) && features::supports(cluster, feature))
+        inputs.clusters.get(*name).is_some_and(route::is_available)
             && source.as_ref().is_some_and(|source| source.is_granted_to(name, inputs.clusters, inputs.scope()))
     };
     std::iter::once(&copy.cluster).chain(inputs.clusters.keys()).find(is_able).unwrap_or(&copy.cluster).clone()
@@ -129,7 +120,7 @@ pub(crate) fn ask<'a>(
 /// After a hub restore, has an agent compare a copy's claim with the hub's record. Returns a message while the
 /// comparison is outstanding.
 fn compare_after_restore(inputs: &Inputs<'_>, next: &mut Plan, copy: &mut DatasetCopy) -> Option<String> {
-    let cluster = executor(inputs, copy, features::CLAIMS);
+    let cluster = executor(inputs, copy);
     let preconditions = preconditions(inputs, &next.status, copy, Preconditions::default());
     let id = format!("compare {}", inputs.registry.fleet.epoch);
     let request = ClaimRequest { id: &id, checks_removal: false };
@@ -157,10 +148,10 @@ fn compare_after_restore(inputs: &Inputs<'_>, next: &mut Plan, copy: &mut Datase
 /// Has an agent compare a copy's claim after an outage of its Storage. If the Storage has come back with older
 /// contents, the copy counts as damaged until it is repaired.
 fn compare_after_return(inputs: &Inputs<'_>, next: &mut Plan, copy: &mut DatasetCopy) {
-    let cluster = executor(inputs, copy, features::CLAIMS);
+    let cluster = executor(inputs, copy);
     // A running pass makes the comparison needless, because the pass lists the copy and writes the claim itself.
     let is_needless = copy.keeping.pass.is_some() || copy.claim.conflict.is_some() || copy.state != CopyState::Ready;
-    if is_needless || copy.outage.is_some() || !knows_claims(inputs, &cluster) {
+    if is_needless || copy.outage.is_some() || !inputs.clusters.contains_key(&cluster) {
         copy.claim.has_returned = false;
         return;
     }
@@ -194,12 +185,12 @@ fn write_claim(inputs: &Inputs<'_>, next: &mut Plan, copy: &mut DatasetCopy) {
     if is_busy || copy.claim.conflict.is_some() || is_up_to_date {
         return;
     }
-    let cluster = executor(inputs, copy, features::CLAIMS);
+    let cluster = executor(inputs, copy);
     if copy.claim.writing.as_ref().is_none_or(|write| write.hash != hash) {
         // A new write raises the claim's counter, so it waits while maintenance runs or a pass may continue a new copy.
         // Both rely on the counter that they were given.
         let may_be_continued = !copy.mirror && copy.state == CopyState::Incomplete;
-        if copy.keeping.maintenance.is_some() || may_be_continued || !knows_claims(inputs, &cluster) {
+        if copy.keeping.maintenance.is_some() || may_be_continued || !inputs.clusters.contains_key(&cluster) {
             return;
         }
         copy.claim.counter += 1;

@@ -89,16 +89,12 @@ enum Verdict {
     Unanswered,
 }
 
-/// Checks a copy for overlaps that the hub can see, and then asks the copy's agent, unless that agent is too old to
-/// know claims.
+/// Checks a copy for overlaps that the hub can see, and then asks the copy's agent.
 fn check(inputs: &Inputs<'_>, next: &mut Plan, copy: &DatasetCopy, request_id: &str) -> Verdict {
     let preconditions = match preconditions(inputs, &next.status, copy) {
         Ok(preconditions) => preconditions,
         Err(why) => return Verdict::Refused(why),
     };
-    if !ownership::knows_claims(inputs, &copy.cluster) {
-        return Verdict::Allowed;
-    }
     let request = ClaimRequest { id: request_id, checks_removal: true };
     let Some(reported) = ownership::ask(inputs, next, &copy.cluster, copy, request, preconditions) else {
         return Verdict::Unanswered;

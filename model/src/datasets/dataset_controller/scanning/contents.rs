@@ -11,7 +11,6 @@ use crate::kinds::DatasetStatus;
 use crate::kinds::dataset::annotations::DIGESTS_REQUESTED;
 use crate::kinds::dataset::history::{KnownDigests, Version};
 use crate::protocol::desired::{ContentsTask, ContentsWork, Work};
-use crate::protocol::features;
 use crate::protocol::report::{ContentsReport, Report};
 use crate::routing::route;
 use crate::text::count;
@@ -158,9 +157,9 @@ fn executor(inputs: &Inputs<'_>, status: &DatasetStatus, work: &ContentsWork) ->
         return Err("its files are read through an external engine".to_owned());
     }
     let name = status.source_cluster.clone().ok_or("no cluster has listed its sources")?;
-    match inputs.clusters.get(&name).filter(|cluster| route::is_available(cluster)) {
-        None => Err(format!("cluster {name}, which reads its sources, is not connected")),
-        Some(cluster) if features::supports(cluster, features::CONTENTS) => Ok(name),
-        Some(_) => Err(format!("the agent of cluster {name} is too old: upgrade it")),
+    match inputs.clusters.get(&name) {
+        Some(cluster) if route::is_available(cluster) => Ok(name),
+        Some(cluster) if let Some(advice) = cluster.upgrade_advice() => Err(advice),
+        _ => Err(format!("cluster {name}, which reads its sources, is not connected")),
     }
 }

@@ -216,6 +216,10 @@ fn record(inputs: &Inputs<'_>, next: &mut Plan, scan: &ScanWork, outcome: Outcom
             let is_folder_away = false;
             show_wait(inputs, status, &notes.join("; "), is_folder_away);
         }
+        Outcome::Unassigned if let Some(advice) = scanners::upgrade_advice(inputs, &scan.sources) => {
+            let is_folder_away = true;
+            show_wait(inputs, status, &advice, is_folder_away);
+        }
         Outcome::Unassigned => {
             let folder_clusters = folders::clusters(dataset, inputs.clusters, &BTreeSet::new()).unwrap_or_default();
             if let Some(cluster) = folder_clusters.first() {

@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 
 use super::eligible;
 use crate::datasets::dataset_controller::context::Inputs;
-use crate::datasets::dataset_controller::old_agents;
 use crate::kinds::{Cluster, ClusterState};
 use crate::protocol::desired::Endpoint;
 use crate::reason::Reason;
@@ -38,7 +37,6 @@ pub(crate) fn in_order(inputs: &Inputs<'_>, sources: &[Endpoint]) -> Result<Vec<
         let state = inputs.clusters.get(name).map(Cluster::state);
         matches!(state, Some(ClusterState::Ready | ClusterState::Suspect)) && seen_names.insert(name.clone())
     });
-    old_agents::try_last(inputs, &mut clusters);
     Ok(clusters)
 }
 
@@ -79,4 +77,11 @@ fn candidates(inputs: &Inputs<'_>, sources: &[Endpoint]) -> Result<Vec<String>, 
             .chain(storage_clusters.iter().cloned())
             .collect()),
     }
+}
+
+/// Says which side to upgrade, if a cluster that could have the sources needs an upgrade.
+pub(crate) fn upgrade_advice(inputs: &Inputs<'_>, sources: &[Endpoint]) -> Option<String> {
+    let mut clusters = candidates(inputs, sources).ok()?;
+    eligible::keep_granted(inputs, sources, &mut clusters).ok()?;
+    clusters.iter().find_map(|name| inputs.clusters.get(name)?.upgrade_advice())
 }

@@ -33,7 +33,9 @@ pub(crate) fn read_queues(inputs: &Inputs<'_>, next: &mut Plan, scanner: impl Fn
         return;
     };
     let Some(last_scanner) = status.source_cluster.clone() else { return };
-    let cluster = scanner(&work.sources).unwrap_or(last_scanner);
+    // An agent that needs an upgrade goes on reading the queues, so a second reader would get only some notifications.
+    let stays = inputs.clusters.get(&last_scanner).is_some_and(|cluster| cluster.state() == ClusterState::NeedsUpgrade);
+    let cluster = if stays { last_scanner } else { scanner(&work.sources).unwrap_or(last_scanner) };
     let work = Work::Watch(work);
     if let Some(Report::Watch(report)) = report(inputs, &cluster, &work) {
         let paths = report.read(&mut status.scan.queue_cursor);

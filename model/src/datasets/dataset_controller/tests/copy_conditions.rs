@@ -3,7 +3,6 @@
 
 use super::*;
 use crate::copies::overlaps;
-use crate::protocol::features;
 use crate::protocol::report::ClaimReport;
 use crate::uri::Uri;
 
@@ -58,8 +57,6 @@ fn describe(world: &mut World, problem: Option<Problem>) {
 #[test]
 fn a_description_that_fails_is_reported_and_written_again_after_a_verification() {
     let mut world = with_copy(CopyState::Ready);
-    let cluster = serde_json::json!({ "state": "Ready", "features": features::supported() });
-    world.clusters.get_mut("a").unwrap().status = serde_json::from_value(cluster).unwrap();
     let problem = Problem { reason: "AccessDenied".into(), message: "the keys may not write".into(), retrying: false };
     describe(&mut world, Some(problem));
     let status = world.dataset.status.as_mut().unwrap();

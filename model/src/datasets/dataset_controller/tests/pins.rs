@@ -103,7 +103,6 @@ fn a_cache_gives_the_reason_why_a_placement_has_no_version() {
 #[test]
 fn caches_and_pins_of_a_copy_fall_back_on_the_source() {
     let mut world = World::tagged();
-    world.clusters.get_mut("a").unwrap().status.as_mut().unwrap().features = crate::protocol::features::supported();
     let spec = StorageSpec { uri: "s3://copies".into(), cluster: "a".into(), ..StorageSpec::default() };
     let storage = Storage::new("", "st", spec);
     let copy = DatasetCopy::new(&storage, &crate::uri::Uri::parse("s3://copies/d").unwrap(), "op", false, world.now);

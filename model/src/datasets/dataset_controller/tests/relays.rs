@@ -2,7 +2,6 @@
 
 use super::*;
 use crate::protocol::desired::{CacheWork, ServeWork, write_probe_id};
-use crate::protocol::features;
 use crate::protocol::report::{ClaimedVersions, Reach, ServeReport};
 use crate::tenancy::residency::tests::grants;
 
@@ -14,7 +13,6 @@ impl World {
         for name in clusters {
             let agent = world.agent(name);
             agent.address = format!("{name}.example:7462");
-            agent.features = features::supported();
             agent.agent_version = "1".into();
             agent.platform = "kubernetes".into();
         }
@@ -101,6 +99,10 @@ fn a_cache_serves_only_while_its_relay_works_and_keeps_its_assignment_meanwhile(
     assert_eq!(world.status_in("b").phase, "OnDemand");
     world.report_serving(Some(Reason::NotFound));
     assert_eq!(world.status_in("b").phase, "Failed");
+    world.agent("a").state = ClusterState::NeedsUpgrade;
+    world.agent("a").protocol = Some(1);
+    assert!(world.status_in("b").message.contains("upgrade the agent of cluster \"a\""));
+    assert_eq!(world.served_by("a").len(), 1);
     world.agent("a").state = ClusterState::Unreachable;
     assert_eq!(world.status_in("b").message, "cluster a, which relays the dataset, is Unreachable");
     world.report_complete("b");
@@ -172,9 +174,10 @@ fn a_complete_cache_stands_in_for_an_absent_source_until_the_reader_is_complete(
 #[test]
 fn without_a_route_a_claim_keeps_the_last_version_that_it_has() {
     let mut world = World::apart("pvc://claim", &["a", "b"]);
-    world.agent("a").features.retain(|feature| feature != features::RELAYED_CACHES);
+    world.agent("a").address.clear();
+    world.agent("b").address.clear();
     assert_eq!(world.cache_in("b"), None);
-    assert!(world.status_in("b").message.contains("lacks support for relayed-caches"));
+    assert!(world.status_in("b").message.contains("neither listens for other clusters"));
     world.report_complete("b");
     assert_eq!(world.status_in("b").phase, "Ready");
     world.move_on("2");

@@ -37,7 +37,7 @@ class AsyncCluster(AsyncResource):
 
     @property
     def state(self) -> str:
-        """`Pending`, `Ready`, `Suspect`, `Unreachable` or `Leaving`."""
+        """`Pending`, `Ready`, `Suspect`, `NeedsUpgrade`, `Unreachable` or `Leaving`."""
         return str(self.status.get("state", "Pending"))
 
     async def approve(self) -> Self:

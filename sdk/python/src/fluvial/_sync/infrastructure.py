@@ -38,7 +38,7 @@ class Cluster(Resource):
 
     @property
     def state(self) -> str:
-        """`Pending`, `Ready`, `Suspect`, `Unreachable` or `Leaving`."""
+        """`Pending`, `Ready`, `Suspect`, `NeedsUpgrade`, `Unreachable` or `Leaving`."""
         return str(self.status.get("state", "Pending"))
 
     def approve(self) -> Self:
