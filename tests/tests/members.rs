@@ -2,7 +2,7 @@
 
 pub(crate) mod fleet;
 pub(crate) mod monitoring;
-pub(crate) mod old_agents;
+pub(crate) mod other_protocols;
 pub(crate) mod registration;
 pub(crate) mod releases;
 pub(crate) mod service_units;

@@ -1,4 +1,4 @@
-//! Agents and nodes that lack a feature get no work that needs it, and statuses say so.
+//! An agent of another protocol stays a member and keeps its work, but gets no new work, and statuses say why.
 
 use std::fs;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use fluvial_hub::data_dir::DataDirectory;
 use fluvial_member_agent::network::connect::connect;
 use fluvial_member_agent::network::denied::Denials;
 use fluvial_member_agent::network::dial::Dialler;
-use fluvial_model::protocol::features;
+use fluvial_model::compatibility::PROTOCOL;
 use fluvial_model::protocol::report::AgentReport;
 use fluvial_proto::v1;
 use fluvial_proto::v1::agent_message::Message as FromAgent;
@@ -28,26 +28,24 @@ pub(crate) struct Session {
     pub(crate) assigned: Vec<String>,
     /// The messages that brought these assignments.
     pub(crate) received: Vec<v1::Assign>,
-    kept: Vec<String>,
-    /// The position in the stream of assignments from which a later session can resume: the epoch and the cursor.
-    position: (u64, u64),
-    _inbound: tonic::Streaming<v1::HubMessage>,
+    inbound: tonic::Streaming<v1::HubMessage>,
     _heartbeats: tokio::task::JoinSet<()>,
 }
 
-pub(crate) async fn session(channel: &Channel, instance: &str, features: Vec<String>, position: (u64, u64)) -> Session {
+pub(crate) async fn session(channel: &Channel, instance: &str, protocol: u32, position: (u64, u64)) -> Session {
     let report = AgentReport {
         platform: "host".into(),
         version: "0.0.1".into(),
         instance: instance.into(),
-        features,
+        protocol,
         ..AgentReport::default()
     };
     session_reporting(channel, &report, position).await
 }
 
+/// Returns once the assignments have arrived or, if the report states another protocol, once the session is welcomed.
 pub(crate) async fn session_reporting(channel: &Channel, report: &AgentReport, position: (u64, u64)) -> Session {
-    let (mut epoch, cursor) = position;
+    let (epoch, cursor) = position;
     let hello = v1::Hello { epoch, cursor, agent_report: report.to_json().unwrap().into(), ..Default::default() };
     let (out, queue) = mpsc::channel(8);
     let mut heartbeats = tokio::task::JoinSet::new();
@@ -64,19 +62,28 @@ pub(crate) async fn session_reporting(channel: &Channel, report: &AgentReport, p
     let mut received: Vec<v1::Assign> = Vec::new();
     loop {
         match tokio::time::timeout(DEADLINE, inbound.message()).await.unwrap().unwrap().unwrap().message.unwrap() {
-            FromHub::Welcome(welcome) => epoch = welcome.epoch,
-            FromHub::Assign(assign) => received.push(assign),
-            FromHub::Synced(v1::Synced { revision, kept }) => {
-                return Session {
-                    assigned: received.iter().map(|assign| assign.id.clone()).collect(),
-                    received,
-                    kept,
-                    position: (epoch, revision),
-                    _inbound: inbound,
-                    _heartbeats: heartbeats,
-                };
+            FromHub::Welcome(welcome) => {
+                assert_eq!(welcome.protocol, PROTOCOL);
+                if report.protocol != PROTOCOL {
+                    break;
+                }
             }
+            FromHub::Assign(assign) => received.push(assign),
+            FromHub::Synced(_) => break,
             _ => {}
+        }
+    }
+    let assigned = received.iter().map(|assign| assign.id.clone()).collect();
+    Session { assigned, received, inbound, _heartbeats: heartbeats }
+}
+
+impl Session {
+    /// Reads the messages until the session ends, and checks that none of them concerns work.
+    async fn ends_without_work(mut self) {
+        assert!(self.received.is_empty(), "{:?}", self.assigned);
+        while let Ok(Some(sent)) = tokio::time::timeout(DEADLINE, self.inbound.message()).await.unwrap() {
+            let is_work = matches!(sent.message, Some(FromHub::Assign(_) | FromHub::Withdraw(_) | FromHub::Synced(_)));
+            assert!(!is_work, "{sent:?}");
         }
     }
 }
@@ -124,78 +131,69 @@ fn mount(federation: &Federation, node: &str) {
     federation.api.apply(&mount.to_string()).unwrap();
 }
 
-#[track_caller]
-fn blames(api: &Api, kind: &str, name: &str, agent: &str) {
-    let expected = format!("\\\"{agent}\\\" (version 0.0.1) is too old: it lacks support for source-filters");
-    api.wait_until(kind, name, "/status", |status| status.to_string().contains(&expected));
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn work_waits_for_the_upgrade_of_a_downgraded_agent_and_can_be_cancelled() {
-    let mut federation = fleet();
-    let api = &federation.api.clone();
-    api.path_storage("disk", "a", &federation.folder().join("disk"));
-    let cluster = api.get("cluster", "a").unwrap();
-    assert_eq!(cluster["status"]["features"], json!(features::supported()));
-    let instance = cluster["status"]["instance"].as_str().unwrap();
+/// Stops the agent of the cluster `a`. Returns its instance, and a channel to the first hub with a certificate of `a`.
+async fn stand_in(federation: &mut Federation) -> (String, Channel) {
+    let cluster = federation.api.get("cluster", "a").unwrap();
+    assert_eq!(cluster["status"]["protocol"], PROTOCOL);
     federation.kill_member("a");
     let tls = CertificateIssuer::of_hub(&federation.hub_dir(1)).unwrap().tls("a").unwrap();
     let hub = connect(federation.urls[0].trim_start_matches("https://"), tls).await.unwrap();
-    let current = session(&hub, instance, features::supported(), (0, 0)).await;
-    api.begin_migration("begun", "set", "disk");
-    api.wait_until("datamigrate", "begun", "/status/message", |message| message.to_string().contains("wait"));
-    drop(current);
+    (cluster["status"]["instance"].as_str().unwrap().to_owned(), hub)
+}
 
-    let old = session(&hub, instance, Vec::new(), (0, 0)).await;
-    assert!(old.assigned.is_empty() && old.kept.len() > 1, "{:?}, {:?}", old.assigned, old.kept);
-    let upgraded = session(&hub, instance, features::supported(), old.position).await;
-    assert_eq!(upgraded.assigned, old.kept, "they are older than the cursor");
-    drop((old, upgraded));
+/// Waits until the status of an object says that the agent of `a` uses `protocol`, and that `side` is to be upgraded.
+#[track_caller]
+fn advises(api: &Api, kind: &str, name: &str, protocol: u32, side: &str) {
+    let advice = format!("uses protocol {protocol}, but the hub uses protocol {PROTOCOL}: upgrade {side}");
+    api.wait_until(kind, name, "/status", |status| status.to_string().contains(&advice));
+}
 
-    let old = session(&hub, instance, Vec::new(), (0, 0)).await;
+// Promise: clusters/other-protocol
+#[tokio::test(flavor = "multi_thread")]
+async fn an_agent_of_another_protocol_keeps_its_work_and_gets_new_work_after_the_upgrade() {
+    let mut federation = fleet();
+    let api = &federation.api.clone();
+    api.path_storage("disk", "a", &federation.folder().join("disk"));
+    let (instance, hub) = Box::pin(stand_in(&mut federation)).await;
+
+    let newer = session(&hub, &instance, PROTOCOL + 1, (0, 0)).await;
+    advises(api, "cluster", "a", PROTOCOL + 1, "the hub");
+    let older = session(&hub, &instance, PROTOCOL - 1, (0, 0)).await;
+    newer.ends_without_work().await;
     mount(&federation, "");
-    run(api, "load set --cluster a --name warm");
-    for (kind, name) in [
-        ("dataset", "set"),
-        ("cachelocation", "set.a"),
-        ("datasetmount", "m"),
-        ("datamigrate", "begun"),
-        ("dataload", "warm"),
-    ] {
-        blames(api, kind, name, "a");
-    }
-    run(api, "op cancel begun");
-    assert_eq!(api.ended("begun").0, "Cancelled");
-    api.begin_migration("deleted", "set", "disk");
-    blames(api, "datamigrate", "deleted", "a");
-    api.kubectl(&["delete", "datamigrate/deleted", "datasetmount/m"]).unwrap();
     api.begin_migration("waiting", "set", "disk");
-    blames(api, "datamigrate", "waiting", "a");
-    drop(old);
+    for (kind, name) in
+        [("cluster", "a"), ("cachelocation", "set.a"), ("datasetmount", "m"), ("datamigrate", "waiting")]
+    {
+        advises(api, kind, name, PROTOCOL - 1, "the agent of cluster");
+    }
+    let placement = api.get("placement", "here").unwrap();
+    assert_eq!(placement["status"]["clusters"], json!(["a"]));
+    let cluster = api.get("cluster", "a").unwrap();
+    assert_eq!(cluster["status"]["state"], "NeedsUpgrade");
+    let conditions = cluster["status"]["conditions"].as_array().unwrap();
+    let ready = conditions.iter().find(|condition| condition["type"] == "Ready").unwrap();
+    assert!(ready["status"] == "False" && ready["reason"] == "NeedsUpgrade", "{ready}");
+    let request = v1::RenewRequest { csr: KeyPair::generate().unwrap().csr().unwrap() };
+    let mut client = AgentServiceClient::new(hub.clone());
+    assert!(Box::pin(client.renew(request)).await.unwrap().into_inner().certificate.contains("CERTIFICATE"));
+
+    let upgraded = session(&hub, &instance, PROTOCOL, (0, 0)).await;
+    older.ends_without_work().await;
+    for kind in ["cache/", "mount/"] {
+        assert!(upgraded.assigned.iter().any(|id| id.starts_with(kind)), "{:?}", upgraded.assigned);
+    }
+    api.wait_until("cluster", "a", "/status/state", |state| state == "Ready");
+    api.kubectl(&["delete", "datasetmount/m", "--wait=false"]).unwrap();
+    drop(upgraded);
 
     federation.run_member("a");
     api.complete("waiting");
-    api.wait_until("dataset", "set", "/status", |status| !status.to_string().contains("too old"));
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn work_is_not_passed_on_to_an_old_node() {
-    let federation = fleet();
-    let api = &federation.api;
-    let agent = channel_of_node(&federation, "n");
-
-    let old = session(&agent, "node", Vec::new(), (0, 0)).await;
-    assert_eq!((old.assigned.len(), old.kept.len()), (0, 1));
-    mount(&federation, "n");
-    blames(api, "cachelocation", "set.a", "n");
-    blames(api, "datasetmount", "m", "n");
-    drop(old);
     api.wait_until("cachelocation", "set.a", "/status/phase", |phase| phase == "Ready");
-    assert_eq!(session(&agent, "node", features::supported(), (0, 0)).await.assigned.len(), 2);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn writes_reach_an_agent_through_every_hub_unless_it_is_too_old() {
+async fn writes_reach_an_agent_through_every_hub_unless_it_uses_another_protocol() {
     let mut federation = Federation::start(2, &["a"]);
     let api = federation.api.clone();
     let out = federation.folder().join("out");
@@ -210,12 +208,9 @@ async fn writes_reach_an_agent_through_every_hub_unless_it_is_too_old() {
         assert!(fs::read(out.join(hub.to_string())).unwrap() == contents);
     }
 
-    let cluster = api.get("cluster", "a").unwrap();
-    federation.kill_member("a");
-    let tls = CertificateIssuer::of_hub(&federation.hub_dir(1)).unwrap().tls("a").unwrap();
-    let hub = connect(federation.urls[0].trim_start_matches("https://"), tls).await.unwrap();
-    let _old = session(&hub, cluster["status"]["instance"].as_str().unwrap(), Vec::new(), (0, 0)).await;
-    api.wait_until("cluster", "a", "/status/agentVersion", |version| version == "0.0.1");
+    let (instance, hub) = Box::pin(stand_in(&mut federation)).await;
+    let _older = session(&hub, &instance, PROTOCOL - 1, (0, 0)).await;
+    api.wait_until("cluster", "a", "/status/state", |state| state == "NeedsUpgrade");
     let refusal = api.fluvial(&["dataset", "cp", file.to_str().unwrap(), "out:"]).unwrap_err();
-    assert!(refusal.contains("too old: it lacks support for direct-writes"), "{refusal}");
+    assert!(refusal.contains("upgrade the agent of cluster"), "{refusal}");
 }
