@@ -28,7 +28,7 @@ use fluvial_model::protocol::report::{
     AgentReport, CachePhase, CacheReport, ClaimReport, Problem, Report, ScanReport, Totals, Version,
 };
 use fluvial_model::reason::Reason;
-use fluvial_model::storage_check::CheckedCopy;
+use fluvial_model::storage_check::{CheckReport, CheckedCopy};
 use fluvial_proto::v1;
 use fluvial_proto::v1::agent_message::Message as FromAgent;
 use fluvial_proto::v1::agent_service_client::AgentServiceClient;
@@ -172,7 +172,9 @@ impl SimulatedStorage {
             let reason = Reason::Unreachable;
             let message = "connection refused".to_owned();
             reply.problem = serde_json::to_vec(&Problem { reason, message, retrying: true })?.into();
-        } else if !question.copies.is_empty() {
+        } else if question.copies.is_empty() {
+            reply.data = serde_json::to_vec(&CheckReport::default())?.into();
+        } else {
             let mut copies: Vec<CheckedCopy> = serde_json::from_slice(&question.copies)?;
             copies.iter_mut().for_each(|copy| copy.file = Some("file".to_owned()));
             reply.data = serde_json::to_vec(&copies)?.into();
@@ -393,6 +395,9 @@ impl Member {
                         v1::AskReply { data: self.profile().process.into(), ..Default::default() }
                     }
                     (Some(v1::ask::Question::CheckStorage(question)), Some(storage)) => storage.check(&question)?,
+                    (Some(v1::ask::Question::CheckStorage(question)), None) if question.copies.is_empty() => {
+                        v1::AskReply { data: serde_json::to_vec(&CheckReport::default())?.into(), ..Default::default() }
+                    }
                     _ => v1::AskReply::default(),
                 };
                 send(out, FromAgent::Reply(v1::AskReply { id: ask.id, ..reply })).await?;
