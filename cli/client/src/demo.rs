@@ -20,13 +20,13 @@ use kube::Client;
 
 pub use self::endpoint::Endpoint;
 pub use self::show::Show;
+use crate::commands::common::migration;
 use crate::commands::common::operation;
 use crate::commands::common::options::{self, SplitOptions};
 use crate::commands::common::progress::Progress;
 use crate::commands::copies::storage;
 use crate::commands::data::dataset;
 use crate::commands::fleet::cluster;
-use crate::commands::migrate;
 use crate::commands::objects::query;
 use crate::commands::work::placement;
 use crate::{objects, output};
@@ -170,10 +170,10 @@ async fn place_cache(client: &Client) -> Result<String> {
 /// Migrates the dataset, with a progress bar on a terminal, and returns a summary.
 async fn move_to_cloud(client: &Client) -> Result<String> {
     let name = format!("{DATASET}-to-cloud");
-    let request = DataMigrate::new(NAMESPACE, &name, migrate::spec(DATASET, Some(STORE), None, MigrateMode::Copy));
+    let request = DataMigrate::new(NAMESPACE, &name, migration::spec(DATASET, Some(STORE), None, MigrateMode::Copy));
     retry::create(|| operation::make(client, &request)).await?;
-    let status = migrate::follow(client, NAMESPACE, &name, DATA_LIMIT, &mut Progress::stderr()).await?;
-    migrate::complete(&name, &status)?;
+    let status = migration::follow(client, NAMESPACE, &name, DATA_LIMIT, &mut Progress::stderr()).await?;
+    migration::complete(&name, &status)?;
     let route = status.plan.map(|plan| format!("{} by {}", plan.route, plan.executor)).unwrap_or_default();
     let rate = status.operation.progress.bytes_per_second / 1e6;
     Ok(format!("{route}, {rate:.1} MB/s, verified at the target"))

@@ -5,6 +5,7 @@ pub(crate) mod filters;
 pub(crate) mod fleet_keys;
 pub(crate) mod front_page;
 pub(crate) mod logs;
+pub(crate) mod migration;
 pub(crate) mod operation;
 pub mod options;
 pub(crate) mod outcome;

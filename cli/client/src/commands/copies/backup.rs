@@ -10,9 +10,9 @@ use fluvial_kinds::kinds::{CommonSpec, DataBackup, DataBackupSpec, DataRestore, 
 use fluvial_kinds::resource::Resource;
 use kube::Client;
 
+use crate::commands::common::migration;
 use crate::commands::common::operation;
 use crate::commands::data::dataset::recover;
-use crate::commands::migrate;
 use crate::kinds::in_path;
 use crate::left_out::Consent;
 use crate::location::is_location;
@@ -21,7 +21,7 @@ use crate::{client, output};
 #[derive(Debug, Args)]
 pub struct Backup {
     /// The dataset, or NAME@REF for one of its versions.
-    #[arg(value_parser = migrate::dataset_or_version)]
+    #[arg(value_parser = migration::dataset_or_version)]
     dataset: String,
     /// The BackupRepository.
     #[arg(long)]

@@ -14,15 +14,15 @@ use super::lost_sources::{self, Place};
 use super::sync::{MirrorArgs, seconds};
 use crate::args::duration;
 use crate::client::{self, JSON};
+use crate::commands::common::migration::{self, CopyArgs};
 use crate::commands::common::operation::{ScheduleArgs, StartArgs};
-use crate::commands::migrate::{self, CopyArgs};
 use crate::location::is_location;
 use crate::output;
 
 #[derive(Debug, Args)]
 pub struct Cutover {
     /// The dataset. With --source-lost, NAME@REF goes back to that version, such as photos@yesterday, even if the source answers.
-    #[arg(value_name = "DATASET[@REF]", required_unless_present_any = ["cluster", "cloud"], value_parser = migrate::dataset_or_version)]
+    #[arg(value_name = "DATASET[@REF]", required_unless_present_any = ["cluster", "cloud"], value_parser = migration::dataset_or_version)]
     dataset: Option<String>,
     /// The Storage of the copy. With --source-lost the default is the one with the latest version.
     #[arg(long, value_name = "STORAGE", required_unless_present_any = ["undo", "source_lost"])]
@@ -100,7 +100,7 @@ pub(crate) async fn cutover(kubeconfig: Option<PathBuf>, arguments: Cutover) -> 
         allow_left_out,
         relocate_tables,
         deadline_seconds: deadline.map(seconds),
-        ..mirror.apply(copy.apply(migrate::spec(dataset, to, path.as_deref(), MigrateMode::Cutover)))
+        ..mirror.apply(copy.apply(migration::spec(dataset, to, path.as_deref(), MigrateMode::Cutover)))
     };
 
     // Without a dataset, `--cluster` or `--cloud` selects all datasets whose sources were there.
@@ -128,7 +128,7 @@ pub(crate) async fn cutover(kubeconfig: Option<PathBuf>, arguments: Cutover) -> 
             Err(error) => eprintln!("warning: the files that are lost by going back cannot be listed: {error:#}"),
         }
     }
-    migrate::start(kubeconfig, spec, &ScheduleArgs::default(), &StartArgs { wait: !no_wait, ..start }).await
+    migration::start(kubeconfig, spec, &ScheduleArgs::default(), &StartArgs { wait: !no_wait, ..start }).await
 }
 
 /// Asks the hub what a dataset would lose by going back to the version `reference`.

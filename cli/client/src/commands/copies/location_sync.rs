@@ -14,9 +14,9 @@ use serde_json::json;
 
 use crate::args::namespace_flag;
 use crate::client::{self, MERGE_PATCH};
+use crate::commands::common::migration;
 use crate::commands::common::operation::{self, StartArgs};
 use crate::commands::common::places;
-use crate::commands::migrate;
 use crate::output::{self, Line};
 use crate::{objects, signals, wait};
 
@@ -36,14 +36,14 @@ pub(crate) async fn run(
     let namespace = sync.metadata.namespace.as_str();
     request.sync = Some(operation::to_create(sync)?);
     if request.dry_run {
-        let limit = start.timeout.unwrap_or(migrate::DRY_RUN_TIMEOUT);
+        let limit = start.timeout.unwrap_or(migration::DRY_RUN_TIMEOUT);
         let answer = places::send_within(client, namespace, &request, limit).await?;
-        return migrate::show_preview(client, &answer, start).await;
+        return migration::show_preview(client, &answer, start).await;
     }
 
     // Create the sync, while listening for Ctrl-C and other shutdown signals.
     let interrupt = signals::shutdown_signal()?.shared();
-    // `migrate::report` below listens for Ctrl-C too, and may return because of it before `interrupt` is woken. So this
+    // `migration::report` below listens for Ctrl-C too, and may return because of it before `interrupt` is woken. So this
     // second listener is polled once after it returns, to find out whether a signal has arrived.
     let signal_probe = signals::shutdown_signal()?;
     let no_answer_error = |why: &str| {
@@ -84,13 +84,13 @@ pub(crate) async fn run(
 
     // Report on the new sync, and wait for it unless it repeats.
     operation::trace_creation(&stored_sync);
-    let created_sync = migrate::Created::new(stored_sync)?;
+    let created_sync = migration::Created::new(stored_sync)?;
     let start = StartArgs { wait: sync.repetition().is_none(), ..start.clone() };
     tokio::select! {
-        // Check the signal first: `migrate::report` also returns on Ctrl-C, but would leave the sync running.
+        // Check the signal first: `migration::report` also returns on Ctrl-C, but would leave the sync running.
         biased;
         () = interrupt.clone() => {}
-        outcome = Box::pin(migrate::report(client, &created_sync, &start)) => {
+        outcome = Box::pin(migration::report(client, &created_sync, &start)) => {
             if signal_probe.now_or_never().is_none() {
                 return outcome;
             }

@@ -14,9 +14,9 @@ use kube::Client;
 use serde_json::json;
 
 use crate::client::{self, JSON};
+use crate::commands::common::migration;
 use crate::commands::common::operation::{self, DAY, StartArgs};
 use crate::commands::common::progress::Progress;
-use crate::commands::migrate;
 use crate::kinds::in_path;
 use crate::output;
 
@@ -203,7 +203,7 @@ async fn cut_over(client: &Client, source: &LostSource, spec: DataMigrateSpec, s
     let outcome = async {
         let name = operation::make(client, &request).await?.name;
         let final_status =
-            migrate::follow(client, &source.namespace, &name, timeout, &mut Progress::silent()).await?.operation;
+            migration::follow(client, &source.namespace, &name, timeout, &mut Progress::silent()).await?.operation;
         match final_status.phase {
             OperationPhase::Complete => Ok(Some(final_status.message)),
             _ if final_status.reason == Reason::SourceNotLost => Ok(None),

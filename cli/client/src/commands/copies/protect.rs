@@ -23,10 +23,10 @@ use serde_json::{Value, json};
 
 use crate::args::{Namespace, duration, namespace_flag};
 use crate::client::{self, JSON, MERGE_PATCH};
+use crate::commands::common::migration;
 use crate::commands::common::operation::DAY;
 use crate::commands::common::places::{self, AccessArgs, FilterArgs};
 use crate::commands::common::progress::Progress;
-use crate::commands::migrate;
 use crate::kinds::in_path;
 use crate::left_out::{Consent, LeftOut};
 use crate::location::is_location;
@@ -350,7 +350,7 @@ async fn show_progress(client: &Client, rule: &CopyRule) -> Infallible {
             && let Some(task) =
                 status.protection.iter().flat_map(|protection| &protection.tasks).find(|task| task.running)
         {
-            let _ = migrate::follow(client, namespace, &task.operation, DAY, &mut Progress::stderr()).await;
+            let _ = migration::follow(client, namespace, &task.operation, DAY, &mut Progress::stderr()).await;
         }
     }
 }

@@ -15,9 +15,9 @@ use fluvial_kinds::locations::UMASK;
 use super::location_sync;
 use crate::args::duration;
 use crate::client;
+use crate::commands::common::migration::{self, CopyArgs};
 use crate::commands::common::operation::{ScheduleArgs, StartArgs};
 use crate::commands::common::places::{self, AccessArgs, FilterArgs};
-use crate::commands::migrate::{self, CopyArgs};
 use crate::kinds::in_path;
 use crate::left_out::Consent;
 use crate::location::is_location;
@@ -49,7 +49,7 @@ fn arrange(option: Arg) -> Arg {
 
 /// Parses the SOURCE argument: a folder, a URI, or a dataset with an optional version.
 fn source(text: &str) -> Result<String, String> {
-    if is_location(text) { Ok(text.to_owned()) } else { migrate::dataset_or_version(text) }
+    if is_location(text) { Ok(text.to_owned()) } else { migration::dataset_or_version(text) }
 }
 
 /// Parses the value of `--bwlimit`, such as `1.5M`, into bytes per second. Units are powers of 1,024, a bare number
@@ -245,10 +245,10 @@ pub(crate) async fn sync(kubeconfig: Option<PathBuf>, arguments: Sync) -> Result
             !is_location(dataset),
             "a claim is synced from a dataset: create one for the source, and give its name"
         );
-        let mut spec = migrate::spec_with_paths(dataset, Vec::new(), MigrateMode::Sync);
+        let mut spec = migration::spec_with_paths(dataset, Vec::new(), MigrateMode::Sync);
         spec.to.external_storage = Some(claim);
-        let created = migrate::create(&client, arguments.apply(spec), schedule, start).await?;
-        return migrate::report(&client, &created, &StartArgs { wait: !schedule.is_set(), ..start.clone() }).await;
+        let created = migration::create(&client, arguments.apply(spec), schedule, start).await?;
+        return migration::report(&client, &created, &StartArgs { wait: !schedule.is_set(), ..start.clone() }).await;
     }
 
     // The second form: a dataset to Storages, all given by name.
@@ -258,9 +258,9 @@ pub(crate) async fn sync(kubeconfig: Option<PathBuf>, arguments: Sync) -> Result
             access.is_empty() && filter.is_empty(),
             "options and filters are for folders and URIs: see `fluvial dataset set-source` and `fluvial storage set`"
         );
-        let spec = migrate::spec(dataset, to.iter().map(String::as_str), path.as_deref(), MigrateMode::Sync);
-        let created = migrate::create(&client, arguments.apply(spec), schedule, start).await?;
-        return migrate::report(&client, &created, start).await;
+        let spec = migration::spec(dataset, to.iter().map(String::as_str), path.as_deref(), MigrateMode::Sync);
+        let created = migration::create(&client, arguments.apply(spec), schedule, start).await?;
+        return migration::report(&client, &created, start).await;
     }
 
     // The third form: at least one end is a folder or a URI, which the hub resolves.
@@ -269,10 +269,10 @@ pub(crate) async fn sync(kubeconfig: Option<PathBuf>, arguments: Sync) -> Result
     }
     let mut request = places::request(&client, std::slice::from_ref(dataset), to, access).await?;
     filter.apply(&mut request);
-    request.path = path.as_deref().map(migrate::storage_path).unwrap_or_default().to_owned();
+    request.path = path.as_deref().map(migration::storage_path).unwrap_or_default().to_owned();
     request.dry_run = arguments.is_dry_run();
     let spec = arguments.apply(DataMigrateSpec { mode: MigrateMode::Sync, ..DataMigrateSpec::default() });
-    let mut operation = migrate::new(namespace, spec, schedule, start);
+    let mut operation = migration::new(namespace, spec, schedule, start);
     // Send this process's umask along, because the agent that writes the files may have another one.
     let umask = std::fs::read_to_string("/proc/self/status").ok().and_then(|status| umask_in_status(&status));
     operation.metadata.annotations.extend(umask.map(|umask| (UMASK.to_owned(), format!("{umask:03o}"))));

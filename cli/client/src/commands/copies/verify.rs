@@ -15,10 +15,10 @@ use fluvial_kinds::locations::Comparison;
 use kube::Client;
 use serde_json::json;
 
+use crate::commands::common::migration;
 use crate::commands::common::operation::{self, ScheduleArgs, StartArgs};
 use crate::commands::common::places::{self, AccessArgs, FilterArgs};
 use crate::commands::common::{outcome, report};
-use crate::commands::migrate;
 use crate::kinds::in_path;
 use crate::location::is_location;
 use crate::output::{self, Line, Tone};
@@ -122,12 +122,12 @@ pub(crate) async fn verify(kubeconfig: Option<PathBuf>, arguments: Verify) -> Re
     let uri = crate::location::parse(dataset)?.to_string();
     output::places::remember(&uri, dataset);
     request.sources.push(uri);
-    let verification = migrate::new(namespace, arguments.apply(DataMigrateSpec::default()), schedule, start);
+    let verification = migration::new(namespace, arguments.apply(DataMigrateSpec::default()), schedule, start);
     request.sync = Some(operation::to_create(&*verification)?);
     let stored_verification =
         places::send(&client, namespace, &request).await?.sync.context("the hub has created no verification")?;
     operation::trace_creation(&stored_verification);
-    Box::pin(migrate::report(&client, &migrate::Created::new(stored_verification)?, start)).await
+    Box::pin(migration::report(&client, &migration::Created::new(stored_verification)?, start)).await
 }
 
 /// Verifies a named dataset's copies and, unless an option applies only to copies, its caches.
@@ -148,8 +148,8 @@ async fn verify_dataset(client: &Client, arguments: &Verify, start: &StartArgs) 
     // Verify the copies, unless the dataset has only caches. A failure is returned only after the caches have been
     // reported too.
     let verify_copies = async {
-        let spec = arguments.apply(migrate::spec(dataset, storage.as_deref(), None, MigrateMode::Verify));
-        migrate::report(client, &migrate::create(client, spec, schedule, start).await?, start).await
+        let spec = arguments.apply(migration::spec(dataset, storage.as_deref(), None, MigrateMode::Verify));
+        migration::report(client, &migration::create(client, spec, schedule, start).await?, start).await
     };
     let copies_result = if has_only_caches { Ok(()) } else { Box::pin(verify_copies).await };
     let Some(caches) = caches else { return copies_result };

@@ -22,9 +22,9 @@ use kube::Client;
 use serde::Deserialize;
 use serde_json::json;
 
+use crate::commands::common::migration;
 use crate::commands::common::operation;
 use crate::commands::common::progress::Progress;
-use crate::commands::migrate;
 use crate::commands::objects::query::QUERY;
 use crate::wait::{self, Check};
 use crate::{client, objects, output};
@@ -365,10 +365,11 @@ enum Waited {
 /// instead of the source.
 async fn verify(client: &Client, Row { namespace, dataset, .. }: &Row, storage: &str) -> Result<()> {
     eprintln!("verifying the copy of {dataset} in Storage {storage}, which is to stay");
-    let mut request = DataMigrate::new(namespace, "", migrate::spec(dataset, Some(storage), None, MigrateMode::Verify));
+    let mut request =
+        DataMigrate::new(namespace, "", migration::spec(dataset, Some(storage), None, MigrateMode::Verify));
     request.metadata.generate_name = format!("{dataset}-");
     let name = operation::make(client, &request).await?.name;
-    let ended = migrate::follow(client, namespace, &name, operation::DAY, &mut Progress::stderr()).await?;
+    let ended = migration::follow(client, namespace, &name, operation::DAY, &mut Progress::stderr()).await?;
     eprintln!("{}", output::plain(&ended.operation.message));
     Ok(())
 }
