@@ -7,12 +7,12 @@ use clap::{ArgMatches, FromArgMatches, Subcommand};
 use futures::future::LocalBoxFuture;
 
 use crate::commands::access::{audit, grant, namespace, user};
+use crate::commands::completion;
 use crate::commands::copies::{backup, cutover, protect, repository, storage, sync, verify};
 use crate::commands::data::{catalog, dataset, hook, search};
 use crate::commands::fleet::{cluster, doctor, kubeconfig, status, token, ui};
 use crate::commands::objects::{apply, delete, describe, edit, get, query, watch};
 use crate::commands::work::{flow, load, mount, op, placement, process};
-use crate::commands::{completion, migrate};
 use crate::reboot::Reboot;
 use crate::{nouns, output};
 
@@ -52,7 +52,7 @@ pub enum Command {
     #[command(subcommand)]
     Placement(placement::Command),
     /// Copy or move one version of a dataset into a Storage.
-    Migrate(migrate::Arguments),
+    Migrate(sync::Migrate),
     /// Make or update a verified copy of a folder, bucket or dataset.
     ///
     /// Files that have left the source are removed from the copy, unless you pass --no-delete. What a sync replaces or
@@ -166,12 +166,12 @@ impl Command {
     pub fn lasting_work(&self) -> Option<Reboot> {
         match self {
             _ if self.is_dry_run() => None,
-            Self::Sync(arguments) => arguments.goes_on().then_some(arguments.schedule.reboot),
+            Self::Sync(arguments) => arguments.goes_on().then_some(arguments.shared.schedule.reboot),
             Self::Protect(arguments) => Some(arguments.reboot),
             Self::Backup(arguments) => arguments.schedule.lasting_work(),
             Self::Restore(arguments) => arguments.schedule.lasting_work(),
             Self::Verify(arguments) => arguments.schedule.lasting_work(),
-            Self::Migrate(arguments) => arguments.schedule.lasting_work(),
+            Self::Migrate(arguments) => arguments.shared.schedule.lasting_work(),
             Self::Load(arguments) => arguments.schedule.lasting_work(),
             Self::Process(arguments) => arguments.schedule.lasting_work(),
             _ => None,
@@ -222,8 +222,12 @@ impl Command {
                 Self::Hook(command) => hook::run(kubeconfig, command).await,
                 Self::Storage(command) => storage::run(kubeconfig, command).await,
                 Self::Placement(command) => placement::run(kubeconfig, command).await,
-                Self::Migrate(arguments) => arguments.left_out.apply(migrate::run(kubeconfig, arguments).await),
-                Self::Sync(arguments) => arguments.left_out.apply(Box::pin(sync::sync(kubeconfig, arguments)).await),
+                Self::Migrate(arguments) => {
+                    arguments.shared.left_out.apply(Box::pin(sync::migrate(kubeconfig, arguments)).await)
+                }
+                Self::Sync(arguments) => {
+                    arguments.shared.left_out.apply(Box::pin(sync::sync(kubeconfig, arguments)).await)
+                }
                 Self::Ls(arguments) => Box::pin(dataset::run(kubeconfig, dataset::Command::Ls(arguments))).await,
                 Self::Verify(arguments) => Box::pin(verify::verify(kubeconfig, arguments)).await,
                 Self::Cutover(arguments) => Box::pin(cutover::cutover(kubeconfig, arguments)).await,

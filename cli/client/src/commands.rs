@@ -6,6 +6,5 @@ pub(crate) mod completion;
 pub(crate) mod copies;
 pub(crate) mod data;
 pub mod fleet;
-pub(crate) mod migrate;
 pub(crate) mod objects;
 pub(crate) mod work;

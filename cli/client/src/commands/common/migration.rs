@@ -3,7 +3,6 @@
 
 mod plan;
 
-use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::Result;
@@ -24,7 +23,7 @@ use kube::Client;
 use serde_json::Value;
 
 use super::progress::{CommonStatus, Progress};
-use super::{operation, report};
+use super::{operation, report, times};
 use crate::client;
 use crate::kinds::in_path;
 use crate::location::is_location;
@@ -158,13 +157,8 @@ pub(crate) fn spec<'a>(
     mode: MigrateMode,
 ) -> DataMigrateSpec {
     let path = path.map_or("", storage_path);
-    let storages = storages.into_iter().map(|name| StorageRef { name: name.to_owned(), path: path.to_owned() });
-    spec_with_paths(dataset, storages.collect(), mode)
-}
-
-/// Builds the spec of a `DataMigrate` from the dataset `NAME` or `NAME@REF` to `storages`, each with its own path. All
-/// other settings have their defaults.
-pub(crate) fn spec_with_paths(dataset: &str, mut storages: Vec<StorageRef>, mode: MigrateMode) -> DataMigrateSpec {
+    let mut storages: Vec<_> =
+        storages.into_iter().map(|name| StorageRef { name: name.to_owned(), path: path.to_owned() }).collect();
     let (dataset, version) = split_reference(dataset);
     DataMigrateSpec {
         version: version.unwrap_or_default().to_owned(),
@@ -180,41 +174,6 @@ pub(crate) fn spec_with_paths(dataset: &str, mut storages: Vec<StorageRef>, mode
         },
         mode,
         ..DataMigrateSpec::default()
-    }
-}
-
-/// Creates a DataMigrate, and shows its plan or waits for it if that is asked for.
-pub(crate) async fn start(
-    kubeconfig: Option<PathBuf>,
-    spec: DataMigrateSpec,
-    schedule: &operation::ScheduleArgs,
-    start: &operation::StartArgs,
-) -> Result<()> {
-    let client = client::connect(kubeconfig).await?;
-    let created = create(&client, spec, schedule, start).await?;
-    report(&client, &created, start).await
-}
-
-/// A DataMigrate that the hub has accepted.
-pub(crate) struct Created {
-    request: Box<DataMigrate>,
-    name: String,
-    stored: Value,
-    /// The operation's API path.
-    pub path: String,
-}
-
-impl Created {
-    /// Wraps the `DataMigrate` that the hub returned as JSON when it created it.
-    pub(crate) fn new(stored: Value) -> Result<Self> {
-        let request = Box::new(objects::decode::<DataMigrate>(&stored)?);
-        let name = request.metadata.name.clone();
-        Ok(Self {
-            path: operation::path(&DataMigrate::INFO, &request.metadata.namespace, &name)?,
-            request,
-            name,
-            stored,
-        })
     }
 }
 
@@ -238,32 +197,34 @@ pub(crate) fn new(
     operation
 }
 
-/// Creates a `DataMigrate`. Unless the user has named it, its name is generated from that of the dataset.
-pub(crate) async fn create(
+/// Creates a `DataMigrate`, and reports on it. Unless the user has named it, its name is generated from the dataset's.
+pub(crate) async fn run(
     client: &Client,
     spec: DataMigrateSpec,
     schedule: &operation::ScheduleArgs,
     start: &operation::StartArgs,
-) -> Result<Created> {
+) -> Result<()> {
     let mut request = new(in_path("namespace", start.namespace.of(client))?, spec, schedule, start);
     let (namespace, name) = request.dataset().unwrap_or_default();
-    super::times::explain_time(client, namespace, (name, Some(&request.spec.version))).await;
+    times::explain_time(client, namespace, (name, Some(&request.spec.version))).await;
     if request.metadata.name.is_empty() {
         request.metadata.generate_name = format!("{}-", in_path("dataset", request.dataset().unwrap_or_default().1)?);
     }
-    Created::new(operation::make(client, &*request).await?.stored)
+    let stored = operation::make(client, &*request).await?.stored;
+    Box::pin(report(client, &stored, start)).await
 }
 
-/// Reports on a new `DataMigrate`. For a dry run, shows the plan and deletes the operation. Otherwise waits if
-/// requested, and adds the files or tables that the result is about.
-pub(crate) async fn report(client: &Client, created: &Created, start: &operation::StartArgs) -> Result<()> {
-    let Created { request, name, stored, path } = created;
-    let namespace = request.metadata.namespace.as_str();
+/// Reports on a `DataMigrate` that the hub has just stored. For a dry run, shows the plan and deletes the operation.
+/// Otherwise waits if requested, and adds the files or tables that the result is about.
+pub(crate) async fn report(client: &Client, stored: &Value, start: &operation::StartArgs) -> Result<()> {
+    let request = Box::new(objects::decode::<DataMigrate>(stored)?);
+    let (namespace, name) = (request.metadata.namespace.as_str(), request.metadata.name.as_str());
+    let path = &operation::path(&DataMigrate::INFO, namespace, name)?;
     if request.spec.common.dry_run {
         let show_plan = async {
             let timeout = start.timeout.unwrap_or(DRY_RUN_TIMEOUT);
             let planned_status = follow(client, namespace, name, timeout, &mut Progress::silent()).await?;
-            plan::show(client, plan::Origin::Stored(namespace), name, request, &planned_status, start.output).await
+            plan::show(client, plan::Origin::Stored(namespace), name, &request, &planned_status, start.output).await
         };
         let plan_result = Box::pin(show_plan).await;
         // A failed deletion is ignored, because the hub also deletes a finished dry run when its TTL has passed.

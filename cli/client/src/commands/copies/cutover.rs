@@ -16,6 +16,7 @@ use crate::args::duration;
 use crate::client::{self, JSON};
 use crate::commands::common::migration::{self, CopyArgs};
 use crate::commands::common::operation::{ScheduleArgs, StartArgs};
+use crate::commands::common::times;
 use crate::location::is_location;
 use crate::output;
 
@@ -92,6 +93,7 @@ pub(crate) async fn cutover(kubeconfig: Option<PathBuf>, arguments: Cutover) -> 
         !to.as_deref().is_some_and(is_location),
         "--to takes the name of the Storage that has the copy, not its place; `fluvial storage list` shows the names"
     );
+    let client = client::connect(kubeconfig).await?;
     let spec_of = |dataset: &str, to: Option<&str>| DataMigrateSpec {
         undo,
         abandon_changes,
@@ -105,7 +107,6 @@ pub(crate) async fn cutover(kubeconfig: Option<PathBuf>, arguments: Cutover) -> 
 
     // Without a dataset, `--cluster` or `--cloud` selects all datasets whose sources were there.
     let Some(dataset) = dataset else {
-        let client = client::connect(kubeconfig).await?;
         return lost_sources::run(&client, &place, to.as_deref(), &spec_of, copy.is_dry_run(), &start).await;
     };
     let mut spec = spec_of(&dataset, to.as_deref());
@@ -113,9 +114,7 @@ pub(crate) async fn cutover(kubeconfig: Option<PathBuf>, arguments: Cutover) -> 
     if let (name, Some(reference)) = split_reference(&dataset)
         && source_lost
     {
-        let client = client::connect(kubeconfig.clone()).await?;
-        crate::commands::common::times::explain_time(&client, start.namespace.of(&client), (name, Some(reference)))
-            .await;
+        times::explain_time(&client, start.namespace.of(&client), (name, Some(reference))).await;
         match fetch_loss(&client, start.namespace.of(&client), name, reference).await {
             Ok(loss) => {
                 loss.lines.iter().for_each(|line| eprintln!("{}", output::plain(line)));
@@ -128,7 +127,7 @@ pub(crate) async fn cutover(kubeconfig: Option<PathBuf>, arguments: Cutover) -> 
             Err(error) => eprintln!("warning: the files that are lost by going back cannot be listed: {error:#}"),
         }
     }
-    migration::start(kubeconfig, spec, &ScheduleArgs::default(), &StartArgs { wait: !no_wait, ..start }).await
+    migration::run(&client, spec, &ScheduleArgs::default(), &StartArgs { wait: !no_wait, ..start }).await
 }
 
 /// Asks the hub what a dataset would lose by going back to the version `reference`.

@@ -14,9 +14,8 @@ use serde_json::json;
 
 use crate::args::namespace_flag;
 use crate::client::{self, MERGE_PATCH};
-use crate::commands::common::migration;
 use crate::commands::common::operation::{self, StartArgs};
-use crate::commands::common::places;
+use crate::commands::common::{migration, places};
 use crate::output::{self, Line};
 use crate::{objects, signals, wait};
 
@@ -43,8 +42,8 @@ pub(crate) async fn run(
 
     // Create the sync, while listening for Ctrl-C and other shutdown signals.
     let interrupt = signals::shutdown_signal()?.shared();
-    // `migration::report` below listens for Ctrl-C too, and may return because of it before `interrupt` is woken. So this
-    // second listener is polled once after it returns, to find out whether a signal has arrived.
+    // `migration::report` below listens for Ctrl-C too, and may return because of it before `interrupt` is woken. So
+    // this second listener is polled once after it returns, to find out whether a signal has arrived.
     let signal_probe = signals::shutdown_signal()?;
     let no_answer_error = |why: &str| {
         anyhow!("{why} before the hub had answered: `fluvial op list -n {namespace}` shows whether a sync has begun")
@@ -84,28 +83,28 @@ pub(crate) async fn run(
 
     // Report on the new sync, and wait for it unless it repeats.
     operation::trace_creation(&stored_sync);
-    let created_sync = migration::Created::new(stored_sync)?;
     let start = StartArgs { wait: sync.repetition().is_none(), ..start.clone() };
     tokio::select! {
         // Check the signal first: `migration::report` also returns on Ctrl-C, but would leave the sync running.
         biased;
         () = interrupt.clone() => {}
-        outcome = Box::pin(migration::report(client, &created_sync, &start)) => {
+        outcome = Box::pin(migration::report(client, &stored_sync, &start)) => {
             if signal_probe.now_or_never().is_none() {
                 return outcome;
             }
         }
     }
-    cancel_interrupted(client, namespace, &name, &created_sync.path).await
+    cancel_interrupted(client, namespace, &name).await
 }
 
-/// Cancels the sync `name` at the API path `path` after an interrupt, and waits until it has stopped. Always returns an
-/// error, which tells the user the state of the sync.
-async fn cancel_interrupted(client: &Client, namespace: &str, name: &str, path: &str) -> Result<()> {
+/// Cancels the sync `name` after an interrupt, and waits until it has stopped. Always returns an error, which tells the
+/// user the state of the sync.
+async fn cancel_interrupted(client: &Client, namespace: &str, name: &str) -> Result<()> {
+    let path = operation::path(&DataMigrate::INFO, namespace, name)?;
     let advice =
         || format!("interrupted, but the sync may go on: stop it with `fluvial op cancel {name} -n {namespace}`");
     let cancel = json!({ "spec": { "cancel": true } });
-    client::write(client, Method::PATCH, path, Some((MERGE_PATCH, &cancel))).await.with_context(advice)?;
+    client::write(client, Method::PATCH, &path, Some((MERGE_PATCH, &cancel))).await.with_context(advice)?;
     let final_phase = |found: Option<DataMigrate>| {
         // A sync that has been deleted counts as cancelled.
         let phase = found.map_or(OperationPhase::Cancelled, |sync| sync.phase());

@@ -1,10 +1,11 @@
-//! `fluvial sync`: makes or updates a copy in place.
+//! `fluvial sync` makes or updates a copy in place. `fluvial migrate` makes one in a new directory, which replaces older
+//! copies.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Result, bail, ensure};
-use clap::{Arg, Args};
+use clap::{Arg, Args, ValueEnum};
 use fluvial_base::copy_options::CopyOptions;
 use fluvial_base::modes::umask_in_status;
 use fluvial_kinds::kinds::datamigrate::{ExternalStorage, Follow};
@@ -18,6 +19,7 @@ use crate::client;
 use crate::commands::common::migration::{self, CopyArgs};
 use crate::commands::common::operation::{ScheduleArgs, StartArgs};
 use crate::commands::common::places::{self, AccessArgs, FilterArgs};
+use crate::commands::common::times;
 use crate::kinds::in_path;
 use crate::left_out::Consent;
 use crate::location::is_location;
@@ -66,9 +68,9 @@ fn rate(text: &str) -> Result<u64, String> {
     fluvial_kinds::display::parse_bytes(&size).ok_or_else(|| invalid.to_owned())
 }
 
+/// The arguments of both `sync` and `migrate`.
 #[derive(Debug, Args)]
-#[command(mut_args(arrange))]
-pub struct Sync {
+pub(crate) struct SharedArgs {
     /// A folder such as ./photos, a URI such as `s3://raw/photos`, or a dataset. NAME@REF is one of its versions.
     #[arg(value_name = "SOURCE", value_parser = source)]
     dataset: String,
@@ -76,6 +78,55 @@ pub struct Sync {
     /// is configured. May be repeated: the bytes then cross each priced Link once.
     #[arg(long, value_name = "TARGET", required = true)]
     to: Vec<String>,
+    #[command(flatten)]
+    pub(crate) left_out: Consent,
+    #[command(flatten)]
+    copy: CopyArgs,
+    #[command(flatten)]
+    pub(crate) schedule: ScheduleArgs,
+    #[command(flatten)]
+    start: StartArgs,
+}
+
+impl SharedArgs {
+    /// The spec that copies the dataset into the Storages, if all are given by name.
+    fn spec(&self, path: Option<&str>, mode: MigrateMode) -> DataMigrateSpec {
+        migration::spec(&self.dataset, self.to.iter().map(String::as_str), path, mode)
+    }
+}
+
+#[derive(Debug, Args)]
+// A migration takes only names, no folders or URIs.
+#[command(
+    mut_arg("dataset", |dataset| dataset
+        .value_name("DATASET")
+        .value_parser(migration::dataset_or_version)
+        .help("The dataset, or NAME@REF for one of its versions")),
+    mut_arg("to", |to| to
+        .value_name("STORAGE")
+        .help("The target Storage. May be repeated: the bytes then cross each priced Link once"))
+)]
+pub struct Migrate {
+    #[arg(long, value_enum, default_value_t)]
+    mode: Mode,
+    #[command(flatten)]
+    pub(crate) shared: SharedArgs,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum)]
+enum Mode {
+    /// Keep the copies in other Storages.
+    #[default]
+    Copy,
+    /// Remove the copies in other Storages afterwards.
+    Move,
+}
+
+#[derive(Debug, Args)]
+#[command(mut_args(arrange))]
+pub struct Sync {
+    #[command(flatten)]
+    pub(crate) shared: SharedArgs,
     #[command(flatten)]
     access: AccessArgs,
     #[command(flatten)]
@@ -109,15 +160,7 @@ pub struct Sync {
     #[arg(long, conflicts_with = "follow")]
     allow_stale: bool,
     #[command(flatten)]
-    pub(crate) left_out: Consent,
-    #[command(flatten)]
     mirror: MirrorArgs,
-    #[command(flatten)]
-    copy: CopyArgs,
-    #[command(flatten)]
-    pub(crate) schedule: ScheduleArgs,
-    #[command(flatten)]
-    start: StartArgs,
 }
 
 /// What a pass may do to a mirror.
@@ -188,23 +231,23 @@ impl Sync {
     /// Whether the source or a target is a folder or a URI, for which the hub creates a dataset or Storage. A sync to a
     /// PersistentVolumeClaim never counts.
     pub(crate) fn has_locations(&self) -> bool {
-        self.claim().is_none() && self.to.iter().chain([&self.dataset]).any(|text| is_location(text))
+        self.claim().is_none() && self.shared.to.iter().chain([&self.shared.dataset]).any(|text| is_location(text))
     }
 
     /// The first `pvc://` target as an external storage in the cluster of `--cluster`, or `None` if no target is a
     /// PersistentVolumeClaim.
     fn claim(&self) -> Option<ExternalStorage> {
-        let uri = self.to.iter().find(|target| target.starts_with("pvc://"))?.clone();
+        let uri = self.shared.to.iter().find(|target| target.starts_with("pvc://"))?.clone();
         Some(ExternalStorage { uri, cluster: self.cluster.clone().unwrap_or_default(), ..ExternalStorage::default() })
     }
 
     pub(crate) const fn is_dry_run(&self) -> bool {
-        self.copy.is_dry_run()
+        self.shared.copy.is_dry_run()
     }
 
     /// Whether the sync repeats, because it follows its source or has a schedule.
     pub(crate) const fn goes_on(&self) -> bool {
-        self.follow || self.schedule.is_set()
+        self.follow || self.shared.schedule.is_set()
     }
 
     /// Adds the options to a spec that has the dataset and the targets.
@@ -212,15 +255,26 @@ impl Sync {
         let follow = self.follow.then(|| Follow { interval_seconds: self.interval.map(seconds) });
         let Self { take_over, allow_stale, keep_owners, no_delete, .. } = *self;
         let bytes_per_second = self.bwlimit.filter(|rate| *rate > 0);
-        let spec = self.mirror.apply(self.copy.apply(spec));
+        let spec = self.mirror.apply(self.shared.copy.apply(spec));
         let copy = CopyOptions { keep_owners, ..spec.copy };
         DataMigrateSpec { follow, take_over, allow_stale, no_delete, bytes_per_second, copy, ..spec }
     }
 }
 
+/// Runs `fluvial migrate`, which is a sync between named objects in another mode.
+pub(crate) async fn migrate(kubeconfig: Option<PathBuf>, Migrate { mode, shared }: Migrate) -> Result<()> {
+    let mode = match mode {
+        Mode::Copy => MigrateMode::Copy,
+        Mode::Move => MigrateMode::Move,
+    };
+    let client = client::connect(kubeconfig).await?;
+    migration::run(&client, shared.copy.apply(shared.spec(None, mode)), &shared.schedule, &shared.start).await
+}
+
 /// Runs `fluvial sync` in one of its three forms: to a volume claim, between named objects, or with folders and URIs.
 pub(crate) async fn sync(kubeconfig: Option<PathBuf>, arguments: Sync) -> Result<()> {
-    let Sync { dataset, to, path, access, filter, schedule, start, .. } = &arguments;
+    let Sync { shared, path, access, filter, .. } = &arguments;
+    let SharedArgs { dataset, to, schedule, start, .. } = shared;
     let client = match client::connect(kubeconfig).await {
         Err(error) if !arguments.has_locations() && Path::new(dataset).is_dir() => {
             bail!("{error:#}; to copy the folder {dataset}, write ./{dataset}, which also starts a fleet")
@@ -245,10 +299,10 @@ pub(crate) async fn sync(kubeconfig: Option<PathBuf>, arguments: Sync) -> Result
             !is_location(dataset),
             "a claim is synced from a dataset: create one for the source, and give its name"
         );
-        let mut spec = migration::spec_with_paths(dataset, Vec::new(), MigrateMode::Sync);
+        let mut spec = migration::spec(dataset, None, None, MigrateMode::Sync);
         spec.to.external_storage = Some(claim);
-        let created = migration::create(&client, arguments.apply(spec), schedule, start).await?;
-        return migration::report(&client, &created, &StartArgs { wait: !schedule.is_set(), ..start.clone() }).await;
+        let start = StartArgs { wait: !schedule.is_set(), ..start.clone() };
+        return migration::run(&client, arguments.apply(spec), schedule, &start).await;
     }
 
     // The second form: a dataset to Storages, all given by name.
@@ -258,14 +312,13 @@ pub(crate) async fn sync(kubeconfig: Option<PathBuf>, arguments: Sync) -> Result
             access.is_empty() && filter.is_empty(),
             "options and filters are for folders and URIs: see `fluvial dataset set-source` and `fluvial storage set`"
         );
-        let spec = migration::spec(dataset, to.iter().map(String::as_str), path.as_deref(), MigrateMode::Sync);
-        let created = migration::create(&client, arguments.apply(spec), schedule, start).await?;
-        return migration::report(&client, &created, start).await;
+        let spec = shared.spec(path.as_deref(), MigrateMode::Sync);
+        return migration::run(&client, arguments.apply(spec), schedule, start).await;
     }
 
     // The third form: at least one end is a folder or a URI, which the hub resolves.
     if !is_location(dataset) {
-        crate::commands::common::times::explain_time(&client, namespace, split_reference(dataset)).await;
+        times::explain_time(&client, namespace, split_reference(dataset)).await;
     }
     let mut request = places::request(&client, std::slice::from_ref(dataset), to, access).await?;
     filter.apply(&mut request);
@@ -282,6 +335,20 @@ pub(crate) async fn sync(kubeconfig: Option<PathBuf>, arguments: Sync) -> Result
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn migrate_refuses_a_folder_and_the_options_of_a_mirror() {
+        let accepts = |command: clap::Command, line: &str| command.try_get_matches_from(line.split(' ')).is_ok();
+        for (line, is_for_both) in [
+            ("fluvial photos@v1 --to a --to b --max-delete 3 --wait", true),
+            ("fluvial ./photos --to a", false),
+            ("fluvial photos --to a --keep 1d", false),
+            ("fluvial photos --to a --follow", false),
+        ] {
+            assert!(accepts(Sync::augment_args(clap::Command::new("sync")), line), "{line}");
+            assert_eq!(accepts(Migrate::augment_args(clap::Command::new("migrate")), line), is_for_both, "{line}");
+        }
+    }
 
     #[test]
     fn rates_are_read_as_in_rclone() {

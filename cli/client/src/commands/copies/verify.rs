@@ -15,10 +15,9 @@ use fluvial_kinds::locations::Comparison;
 use kube::Client;
 use serde_json::json;
 
-use crate::commands::common::migration;
 use crate::commands::common::operation::{self, ScheduleArgs, StartArgs};
 use crate::commands::common::places::{self, AccessArgs, FilterArgs};
-use crate::commands::common::{outcome, report};
+use crate::commands::common::{migration, outcome, report};
 use crate::kinds::in_path;
 use crate::location::is_location;
 use crate::output::{self, Line, Tone};
@@ -127,7 +126,7 @@ pub(crate) async fn verify(kubeconfig: Option<PathBuf>, arguments: Verify) -> Re
     let stored_verification =
         places::send(&client, namespace, &request).await?.sync.context("the hub has created no verification")?;
     operation::trace_creation(&stored_verification);
-    Box::pin(migration::report(&client, &migration::Created::new(stored_verification)?, start)).await
+    Box::pin(migration::report(&client, &stored_verification, start)).await
 }
 
 /// Verifies a named dataset's copies and, unless an option applies only to copies, its caches.
@@ -147,11 +146,9 @@ async fn verify_dataset(client: &Client, arguments: &Verify, start: &StartArgs) 
 
     // Verify the copies, unless the dataset has only caches. A failure is returned only after the caches have been
     // reported too.
-    let verify_copies = async {
-        let spec = arguments.apply(migration::spec(dataset, storage.as_deref(), None, MigrateMode::Verify));
-        migration::report(client, &migration::create(client, spec, schedule, start).await?, start).await
-    };
-    let copies_result = if has_only_caches { Ok(()) } else { Box::pin(verify_copies).await };
+    let spec = arguments.apply(migration::spec(dataset, storage.as_deref(), None, MigrateMode::Verify));
+    let copies_result =
+        if has_only_caches { Ok(()) } else { Box::pin(migration::run(client, spec, schedule, start)).await };
     let Some(caches) = caches else { return copies_result };
 
     // Report on the caches. Their lines go to stderr if stdout is for JSON or YAML, or in quiet mode.
