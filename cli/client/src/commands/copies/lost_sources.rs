@@ -63,14 +63,9 @@ async fn list_lost_sources(
             ("after", cursor.as_deref()),
         ];
         let url = client::with_query(&path, query.into_iter().filter_map(|(key, value)| Some((key, value?))));
-        let page = match client::get(client, &url, JSON).await {
-            Err(failure) if failure.is_not_found() => {
-                bail!(
-                    "the hub is too old to plan this: upgrade it, or run `fluvial cutover NAME --source-lost` for each dataset"
-                )
-            }
-            page => page.context("listing the datasets; name one namespace with -n if you may not see all")?,
-        };
+        let page = client::get(client, &url, JSON)
+            .await
+            .context("listing the datasets; name one namespace with -n if you may not see all")?;
         let page: LostSources = serde_json::from_value(page).context("reading the hub's plan")?;
         lost_sources.extend(page.items);
         cursor = page.next;
