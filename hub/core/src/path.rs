@@ -7,6 +7,11 @@ use fluvial_kinds::resource::{Kind, Scale, Scope};
 
 use crate::status::ApiError;
 
+/// Whether the value of a boolean query parameter means true.
+pub fn is_true(value: &str) -> bool {
+    matches!(value, "" | "true" | "1" | "True" | "TRUE" | "t")
+}
+
 /// The part of an object that a path names.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Part {

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use fluvial_base::store::Revision;
+use fluvial_hub_core::path::is_true;
 use fluvial_hub_core::status::ApiError;
 use fluvial_kinds::names::printable;
 
@@ -64,7 +65,7 @@ impl Options {
     pub fn flag(&self, key: &str) -> Result<bool, ApiError> {
         match self.values.get(key).map(String::as_str) {
             None | Some("false" | "0" | "False" | "FALSE" | "f") => Ok(false),
-            Some("" | "true" | "1" | "True" | "TRUE" | "t") => Ok(true),
+            Some(value) if is_true(value) => Ok(true),
             Some(other) => Err(bad(key, other, "true or false")),
         }
     }

@@ -9,7 +9,7 @@ use jiff::Timestamp;
 use tonic::Code;
 
 use super::{AuditAction, Entry, Origin};
-use crate::path::segments;
+use crate::path::{is_true, segments};
 
 /// Methods that issue a certificate, with their audit verbs. All their failures are audited. Joins are audited
 /// separately, where the token's name is known.
@@ -126,9 +126,7 @@ fn audit_action(method: &Method, uri: &Uri) -> AuditAction {
         [resource, name, subresource, ..] => (*resource, *name, *subresource),
         [] => ("", "", ""),
     };
-    // These are the spellings that the API accepts for a boolean parameter that is true.
-    let is_watch_parameter =
-        |pair: &str| matches!(pair.strip_prefix("watch"), Some("" | "=" | "=true" | "=True" | "=TRUE" | "=t" | "=1"));
+    let is_watch_parameter = |pair: &str| pair == "watch" || pair.strip_prefix("watch=").is_some_and(is_true);
     let asks_to_watch = uri.query().is_some_and(|query| query.split('&').any(is_watch_parameter));
     let verb = match (method.as_str(), name.is_empty()) {
         ("POST", _) if resource == "query" => "query",
