@@ -134,7 +134,7 @@ impl Records {
     }
 
     /// The path of the claim file for the copy at `path`. `None` for a copy that takes up the whole Storage.
-    fn file_of(path: &str) -> Option<RelativePath> {
+    pub(crate) fn file_of(path: &str) -> Option<RelativePath> {
         if path.is_empty() {
             return None;
         }

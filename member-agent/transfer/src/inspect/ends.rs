@@ -109,9 +109,9 @@ fn is_home(path: &Path) -> bool {
 /// Whether a folder is a mount point, and so must hold its own records. A bind mount may have its parent's device, so
 /// only the table of `mounts` shows it. A copy whose claim is in the parent already keeps its records there.
 fn holds_own_records(path: &Path, mounts: &[MountLine]) -> bool {
-    let has_claim_in_parent = path.parent().zip(path.file_name()).is_some_and(|(parent, name)| {
-        parent.join(DIRECTORY).join(claims::CLAIMS).join(name).join(claims::FILE).exists()
-    });
+    let claim = path.file_name().and_then(|name| claims::Records::file_of(name.to_str()?));
+    let has_claim_in_parent =
+        path.parent().zip(claim).is_some_and(|(parent, claim)| parent.join(claim.as_str()).exists());
     mounts.iter().any(|mount| mount.directory == path) && !has_claim_in_parent
 }
 
