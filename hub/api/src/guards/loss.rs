@@ -66,7 +66,8 @@ pub(crate) async fn check_edit(
     (old, new): (&Value, &Value),
     request: Request,
 ) -> Result<Option<String>, ApiError> {
-    let is_allowed = request.allow_loss || new["metadata"]["annotations"][ALLOW_LOSS] == "true";
+    let is_allowed =
+        request.allow_loss || ObjectMeta::deserialize(&new["metadata"]).is_ok_and(|new| loss::is_allowed_by(&new));
     let is_relabelled = old["metadata"]["labels"] != new["metadata"]["labels"];
     let is_selected_by_grants = is::<Cluster>(info) || is::<Namespace>(info);
     let may_scan = !is_allowed && !request.dry_run;
