@@ -200,10 +200,6 @@ fn without_object(message: &str) -> String {
 pub(crate) async fn send(client: &Client, namespace: &str, request: &LocationRequest) -> Result<LocationAnswer> {
     let path = format!("/apis/fluvial.io/v1alpha1/namespaces/{namespace}/locations");
     let answer = match lines::post_and_wait(client, &path, &json!(request)).await {
-        Err(failure) if failure.is_not_found() && failure.to_string().contains(&path) => bail!(
-            "the hub is of an earlier release, which takes no folders or URIs from this one: upgrade it, or if it is your \
-             local fleet, run `fluvial down` and repeat this command"
-        ),
         // The user typed options and patterns, and never saw the object that the hub built from them, so leave the
         // object out of the message.
         Err(Failure::Refused(status)) if status.reason == "Invalid" => bail!(without_object(&status.message)),
