@@ -4,6 +4,9 @@
 //! cluster's caches, its own mounts, the list of cache peers and the deny list. Its cache reports are merged into the
 //! cluster's ([`merge`]).
 //!
+//! The session of a node with another protocol number is *frozen*. The node keeps its caches and mounts, but gets no
+//! work and is no peer. Caches and loads are not complete until it is upgraded.
+//!
 //! Invariants: only nodes with a certificate of this cluster are served; a node is one process at a time; a node's
 //! reports are dropped with its session and resent in the next. Deliberately absent: persisting node reports, and
 //! deciding what a node should cache.
@@ -17,15 +20,15 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use fluvial_model::caching::peer_cache::Node;
+use fluvial_model::compatibility::{self, PROTOCOL};
 use fluvial_model::engines::NodeReport;
 use fluvial_model::health::Machine;
 use fluvial_model::kinds::NodeUsage;
 use fluvial_model::poison::Locked as _;
 use fluvial_model::protocol::desired::{ScanWork, Work};
-use fluvial_model::protocol::features;
 use fluvial_model::protocol::report::{
-    AgentReport, CachePhase, CacheReport, LoadReport, Problem, Reach, Report, StoredReport, VolumeWriters, merge,
-    merge_loads,
+    AgentReport, CachePhase, CacheReport, LoadPhase, LoadReport, Problem, Reach, Report, StoredReport, VolumeWriters,
+    merge, merge_loads,
 };
 use fluvial_model::reason::Reason;
 use fluvial_operator::pods::machines::UNTAINTED;
@@ -54,6 +57,12 @@ struct NodeState {
     report: AgentReport,
     /// The node's latest reports, by assignment id.
     reports: HashMap<String, StoredReport>,
+}
+
+impl NodeState {
+    fn is_frozen(&self) -> bool {
+        self.report.protocol != PROTOCOL
+    }
 }
 
 /// The registry of connected nodes. Clones share state.
@@ -184,16 +193,10 @@ impl Nodes {
         (stored.generation == generation).then(|| stored.report.clone())
     }
 
-    /// The problem to report if a connected node lacks a feature that an assignment needs, so that the assignment is
-    /// withheld from it. Only the nodes for which `is_involved` returns true are checked.
-    pub fn too_old(&self, id: &str, is_involved: impl Fn(&str) -> bool) -> Option<Problem> {
-        let needed = features::needed(&self.shared.ledger.entry(id)?.assignment.work);
-        if needed.is_empty() {
-            return None;
-        }
+    /// The problem to report if the session of a node for which `is_involved` returns true is frozen.
+    pub fn needs_upgrade(&self, is_involved: impl Fn(&str) -> bool) -> Option<Problem> {
         let message = self.table().nodes.iter().filter(|(name, _)| is_involved(name)).find_map(|(name, state)| {
-            let AgentReport { version, features: offered, .. } = &state.report;
-            features::too_old(format_args!("the agent of node \"{name}\" (version {version})"), offered, &needed)
+            compatibility::mismatch("the cluster's agent", format_args!("node \"{name}\""), state.report.protocol)
         })?;
         Some(Problem { reason: Reason::AgentTooOld, message, retrying: true })
     }
@@ -223,7 +226,7 @@ impl Nodes {
     }
 
     /// Chooses the connected node that scans a dataset's folders for this agent. The node must have the folders, and
-    /// preferably has no taints.
+    /// preferably has no taints. A frozen node is chosen only if there is no other, and the scan then waits for it.
     ///
     /// `None` if this machine caches data itself, or if no node qualifies yet.
     pub fn scanner(&self, work: &ScanWork) -> Option<String> {
@@ -243,7 +246,8 @@ impl Nodes {
             unmet_rules_by_node.get(node).is_some_and(|unmet_rules| unmet_rules.contains(rule))
         };
         let eligible_nodes = self.names().into_iter().filter(|node| !rules.iter().any(|rule| fails_rule(node, rule)));
-        eligible_nodes.min_by_key(|node| fails_rule(node, UNTAINTED))
+        let is_frozen = |node: &String| self.table().nodes.get(node).is_some_and(NodeState::is_frozen);
+        eligible_nodes.min_by_key(|node| (is_frozen(node), fails_rule(node, UNTAINTED)))
     }
 
     /// Waits until the dataset has no reader pods.
@@ -306,11 +310,12 @@ impl Nodes {
                 let mut merged = self.table().merge_caches(id, own_report, self.shared.caches);
                 merged.writers = self.volume_writers(ledger, id).map(Box::new);
                 self.add_claims(ledger, id, &mut merged);
-                // The cache is not ready while any node's agent is too old to receive the assignment.
-                if let Some(problem) = self.too_old(id, |_| true) {
+                // What a frozen node has cached is unknown, so the cache is not ready.
+                if let Some(problem) = self.needs_upgrade(|_| true) {
                     merged.problem.get_or_insert(problem);
-                    if merged.phase == CachePhase::Ready {
-                        merged.phase = CachePhase::Filling;
+                    merged.phase = merged.phase.min(CachePhase::Filling);
+                    for version in &mut merged.versions {
+                        version.phase = version.phase.min(CachePhase::Filling);
                     }
                 }
                 Report::Cache(merged)
@@ -323,10 +328,12 @@ impl Nodes {
                     Some((all_workers, Work::Load(load))) if !load.served_by_fluid => {
                         let workers = all_workers.of(&load.dataset.uid);
                         let merged = self.table().merge_loads(id, generation, own_report, &workers);
-                        let is_worker = |name: &str| workers.iter().any(|worker| worker.name == name);
-                        LoadReport {
-                            problem: self.too_old(&load.dataset.cache_id(), is_worker).or(merged.problem),
-                            ..merged
+                        // A frozen node may be one of the workers again after its upgrade, so the load waits for it.
+                        match self.needs_upgrade(|_| true) {
+                            Some(problem) if merged.phase != LoadPhase::Failed => {
+                                LoadReport { phase: LoadPhase::Loading, problem: Some(problem), ..merged }
+                            }
+                            _ => merged,
                         }
                     }
                     _ => own_report,
@@ -480,6 +487,11 @@ impl Nodes {
         table.own.iter().filter_map(is_load).collect()
     }
 
+    /// Ids of the caches and loads, whose merged reports change when a frozen node connects or disconnects.
+    fn caches_and_loads(&self) -> Vec<String> {
+        self.table().own.keys().cloned().collect()
+    }
+
     /// Re-merges these assignments' reports after a node reported or disconnected.
     async fn remerge_reports(&self, ids: Vec<String>) -> Result<(), ledger::Error> {
         self.shared.changed.send_modify(|changes| *changes += 1);
@@ -491,24 +503,17 @@ impl Nodes {
         self.shared.ledger.call(remerge_reports).await
     }
 
-    /// Rebuilds the list of peers that share their caches (this machine, the connected nodes and the PVC exporters),
-    /// and publishes it if it changed.
+    /// Rebuilds the list of peers that share their caches (this machine, the nodes that are not frozen and the PVC
+    /// exporters), and publishes it if it changed.
     fn share(&self) {
         let own_node = self.shared.own.locked().clone();
         let peer_of = |(name, state): (&String, &NodeState)| {
             let media = state.report.nodes.iter().flat_map(|node| &node.media);
             let capacity_bytes = media.map(|medium| medium.capacity_bytes).fold(0, u64::saturating_add);
-            let supports_filters = state.report.supports(features::SOURCE_FILTERS);
-            Node {
-                name: name.clone(),
-                address: state.report.address.clone(),
-                capacity_bytes,
-                filters: supports_filters,
-                keeps_links: state.report.supports(features::EXACT_MIRRORS),
-                ..Node::default()
-            }
+            let address = state.report.address.clone();
+            (!state.is_frozen()).then(|| Node { name: name.clone(), address, capacity_bytes, ..Node::default() })
         };
-        let mut peers: Vec<Node> = own_node.into_iter().chain(self.table().nodes.iter().map(peer_of)).collect();
+        let mut peers: Vec<Node> = own_node.into_iter().chain(self.table().nodes.iter().filter_map(peer_of)).collect();
         if let Some(workers) = &self.shared.workers {
             let nodes_had_time_to_reconnect = self.shared.began.elapsed() > RECONNECT_WINDOW;
             workers.mark(&mut peers, nodes_had_time_to_reconnect);
@@ -588,8 +593,6 @@ impl Table {
 
 #[cfg(test)]
 mod tests {
-    use fluvial_model::protocol::report::LoadPhase;
-
     use super::*;
 
     // Promise: clusters/completion

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Instant;
 
-use fluvial_model::protocol::features;
+use fluvial_model::compatibility::PROTOCOL;
 use fluvial_model::protocol::report::AgentReport;
 use fluvial_tests::federation::{DEADLINE, Federation};
 use fluvial_tests::mount::signal;
@@ -18,7 +18,8 @@ use http::request::Parts;
 use nix::sys::signal::Signal;
 use serde_json::json;
 
-use crate::members::old_agents::{channel_of_node, session_reporting};
+use crate::members::other_protocols::channel_of_node;
+use crate::reading::nodes::Caller;
 
 /// The name of the cluster, which is also the name of its agent's machine.
 const AGENT: &str = "a";
@@ -311,25 +312,23 @@ fn parallelism_bounds_all_nodes_together_and_pausing_stops_them() {
     bed.assert_mirrored();
 }
 
-// A node is left out if its release is too old, if it does not listen for peers, or if the store refuses it. The agent
+// A node is left out if it has another protocol, if it does not listen for peers, or if the store refuses it. The agent
 // then logs `a node is left out of a copy`. A store with a loopback address is used only by nodes that listen on such
 // an address.
 #[test]
-fn a_node_is_left_out_if_it_is_old_does_not_listen_or_means_another_store() {
+fn a_node_is_left_out_if_it_has_another_protocol_does_not_listen_or_means_another_store() {
     // Use 260 files, because a smaller copy would not be spread over nodes.
     let bed = Bed::start(&[], [MEDIUM; 260].into_iter());
-    let all = features::supported;
-    let older = all().into_iter().filter(|feature| feature != features::SHARED_COPIES).collect();
     // The stores have loopback addresses. `elsewhere` is not one, and has no port, so it can never be dialled.
     let nodes = [
-        ("outdated", older, "", "lacks support for shared-copies"),
-        ("unlistening", all(), "", "does not listen"),
-        ("distant", all(), "elsewhere", "is at a loopback address"),
+        ("outdated", 0, "", "upgrade the node"),
+        ("unlistening", PROTOCOL, "", "does not listen"),
+        ("distant", PROTOCOL, "elsewhere", "is at a loopback address"),
     ];
     let runtime = tokio::runtime::Runtime::new().unwrap();
-    let _sessions = nodes.clone().map(|(name, features, address, _)| {
-        let report = AgentReport { instance: name.into(), features, address: address.into(), ..AgentReport::default() };
-        runtime.block_on(async { session_reporting(&channel_of_node(&bed.federation, name), &report, (0, 0)).await })
+    let _sessions = nodes.map(|(name, protocol, address, _)| {
+        let report = AgentReport { instance: name.into(), protocol, address: address.into(), ..AgentReport::default() };
+        runtime.block_on(async { Caller::welcomed(&channel_of_node(&bed.federation, name), &report).await })
     });
     bed.run("sync set --to far --name copy");
     for (name, _, _, why) in nodes {

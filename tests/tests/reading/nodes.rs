@@ -3,18 +3,29 @@
 use std::fs;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use fluvial_certs::Identity;
+use fluvial_model::compatibility::PROTOCOL;
 use fluvial_model::protocol::desired::Work;
-use fluvial_model::protocol::features;
+use fluvial_model::protocol::report::AgentReport;
+use fluvial_proto::clients::{AgentServiceClient, RequestStream};
+use fluvial_proto::v1;
+use fluvial_proto::v1::agent_message::Message as FromNode;
+use fluvial_proto::v1::hub_message::Message as ToNode;
 use fluvial_tests::federation::{DEADLINE, Federation};
 use fluvial_tests::machines::proxy::{Fault, Plan, Proxy};
 use fluvial_tests::mount::Mounted;
 use fluvial_tests::servers::minio::Minio;
 use fluvial_tests::tree;
 use fluvial_tests::wait::wait_for;
+use serde_json::json;
+use tokio::sync::mpsc;
+use tokio::task::JoinSet;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::transport::Channel;
 
-use crate::members::old_agents::{channel_of_node, channel_to_agent, session};
+use crate::members::other_protocols::{channel_of_node, channel_to_agent, session};
 
 type Files = Arc<Vec<(String, Vec<u8>)>>;
 
@@ -235,7 +246,7 @@ async fn a_sidecars_session_gets_only_its_own_dataset_without_sources_or_secrets
     let uid = api.get("dataset", "own").unwrap()["metadata"]["uid"].as_str().unwrap().to_owned();
 
     let channel = channel_to_agent(&federation, &Identity::Reader { cluster: "a".into(), dataset: uid.clone() });
-    let sidecar = session(&channel, "pod", features::supported(), (0, 0)).await;
+    let sidecar = session(&channel, "pod", PROTOCOL, (0, 0)).await;
     let [assign] = sidecar.received.as_slice() else { panic!("the sidecar got {:?}", sidecar.assigned) };
     let Work::Cache(cache) = Work::from_json(&assign.work).unwrap() else { panic!("{} is no cache", assign.id) };
     assert_eq!(cache.dataset.uid, uid);
@@ -243,7 +254,87 @@ async fn a_sidecars_session_gets_only_its_own_dataset_without_sources_or_secrets
     assert!(assign.secrets.is_empty());
 
     // Unlike the sidecar, a node receives its assignments with their secrets.
-    let node = session(&channel_of_node(&federation, "n"), "node", features::supported(), (0, 0)).await;
+    let node = session(&channel_of_node(&federation, "n"), "node", PROTOCOL, (0, 0)).await;
     let with_secrets = node.received.iter().filter(|assign| !assign.secrets.is_empty());
     assert_eq!(with_secrets.count(), 2, "{:?}", node.assigned);
+}
+
+/// The session of a simulated node, which sends only heartbeats.
+pub(crate) struct Caller {
+    out: mpsc::Sender<v1::AgentMessage>,
+    inbound: tonic::Streaming<v1::HubMessage>,
+    _heartbeats: JoinSet<()>,
+}
+
+impl Caller {
+    /// Opens a session, and waits for the welcome.
+    pub(crate) async fn welcomed(channel: &Channel, report: &AgentReport) -> Self {
+        let hello = v1::Hello { agent_report: report.to_json().unwrap().into(), ..Default::default() };
+        let (out, queue) = mpsc::channel(8);
+        let sender = out.clone();
+        let mut heartbeats = JoinSet::new();
+        heartbeats.spawn(async move {
+            let mut message = FromNode::Hello(hello);
+            let mut every = tokio::time::interval(Duration::from_secs(1));
+            while sender.send(v1::AgentMessage { message: Some(message) }).await.is_ok() {
+                every.tick().await;
+                message = FromNode::Heartbeat(v1::Heartbeat::default());
+            }
+        });
+        let mut client = AgentServiceClient::new(channel.clone());
+        let inbound = client.session(RequestStream::new(ReceiverStream::new(queue))).await.unwrap().into_inner();
+        let mut caller = Self { out, inbound, _heartbeats: heartbeats };
+        let first = caller.next().await;
+        assert!(matches!(first, ToNode::Welcome(v1::Welcome { full: true, protocol: PROTOCOL, .. })), "{first:?}");
+        caller
+    }
+
+    async fn next(&mut self) -> ToNode {
+        tokio::time::timeout(DEADLINE, self.inbound.message()).await.unwrap().unwrap().unwrap().message.unwrap()
+    }
+
+    /// Sends a report that cannot be read, and asserts that the session goes on and has carried no work so far.
+    async fn assert_frozen(&mut self) {
+        let report = FromNode::Report(v1::WorkReport { report: "of another protocol".into(), ..Default::default() });
+        for message in [report, FromNode::Heartbeat(v1::Heartbeat { sequence: 1 })] {
+            self.out.send(v1::AgentMessage { message: Some(message) }).await.unwrap();
+        }
+        loop {
+            let message = self.next().await;
+            assert!(matches!(message, ToNode::Heartbeat(_) | ToNode::Denied(_)), "{message:?}");
+            if matches!(message, ToNode::Heartbeat(v1::Heartbeat { sequence: 1 })) {
+                return;
+            }
+        }
+    }
+}
+
+// Promise: clusters/frozen-node
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_of_another_protocol_gets_no_work_and_statuses_say_what_to_upgrade() {
+    let mut federation = Federation::start(1, &[]);
+    federation.member_arguments = vec!["--listen".to_owned(), "127.0.0.1:0".to_owned()];
+    federation.add_member("a");
+    let api = &federation.api;
+    api.wait_until("cluster", "a", "/status/address", |address| address.as_str().is_some_and(|text| !text.is_empty()));
+    let source = federation.folder().join("source");
+    tree::make(&source, 3, 5, 1000);
+    api.path_dataset("set", &source);
+    api.run("placement create here --dataset set --cluster a --wait");
+    let spec = json!({ "dataset": "set", "cluster": "a", "node": "n", "directory": federation.folder().join("m") });
+    let mount = json!({ "apiVersion": "fluvial.io/v1alpha1", "kind": "DatasetMount", "metadata": { "name": "m" }, "spec": spec });
+    api.apply(&mount.to_string()).unwrap();
+
+    for (protocol, advice) in [(0, "upgrade node"), (PROTOCOL + 1, "upgrade the cluster's agent")] {
+        let report = AgentReport { instance: "node".into(), protocol, ..AgentReport::default() };
+        let mut node = Caller::welcomed(&channel_of_node(&federation, "n"), &report).await;
+        for (kind, name) in [("dataset", "set"), ("datasetmount", "m")] {
+            api.wait_until(kind, name, "/status", |status| status.to_string().contains(advice));
+        }
+        node.assert_frozen().await;
+    }
+    api.wait_until("dataset", "set", "/status", |status| !status.to_string().contains("uses protocol"));
+
+    let upgraded = session(&channel_of_node(&federation, "n"), "node", PROTOCOL, (0, 0)).await;
+    assert_eq!(upgraded.assigned.len(), 2, "the cache and the mount: {:?}", upgraded.assigned);
 }

@@ -5,8 +5,7 @@ use std::sync::Arc;
 use fluvial_certs::Identity;
 use fluvial_macros::dyn_async;
 use fluvial_model::causes::chain;
-use fluvial_model::protocol::desired::{Endpoint, MigrateWork, Work};
-use fluvial_model::protocol::features;
+use fluvial_model::protocol::desired::{Endpoint, MigrateWork};
 use fluvial_proto::clients::{CopyServiceClient, RequestStream};
 use fluvial_proto::v1;
 use fluvial_transfer::backend::limited::Limit;
@@ -30,8 +29,6 @@ pub(crate) struct CopyClient {
     sources: Vec<Endpoint>,
     target: Endpoint,
     secrets: Secrets,
-    /// The features that a node must support to take part in this copy.
-    needs: Vec<String>,
     limit: Arc<Limit>,
 }
 
@@ -50,12 +47,10 @@ impl CopyClient {
         if work.relay.is_some() || !reach::can_be_shared(&work.sources, &work.target) {
             return None;
         }
-        let mut needs = features::needed(&Work::Migrate(work.clone()));
-        needs.push(features::SHARED_COPIES.to_owned());
         let sources = work.sources.clone();
         let target = work.target.clone();
         let secrets = secrets.clone();
-        Some(Arc::new(Self { nodes: nodes.clone(), dialler: dialler.clone(), sources, target, secrets, needs, limit }))
+        Some(Arc::new(Self { nodes: nodes.clone(), dialler: dialler.clone(), sources, target, secrets, limit }))
     }
 }
 
@@ -69,7 +64,7 @@ impl Cluster for CopyClient {
     /// part.
     async fn connect(&self, node: &str, settings: Settings, orders: mpsc::Receiver<Order>) -> Result<Replies, String> {
         let report = self.nodes.agent_report(node).ok_or(NO_SESSION)?;
-        if let Some(why) = reach::obstacle(&report, &self.needs, self.sources.iter().chain([&self.target])) {
+        if let Some(why) = reach::obstacle(&report, self.sources.iter().chain([&self.target])) {
             return Err(why);
         }
         let identity = Identity::Node { cluster: self.nodes.cluster().to_owned(), name: node.to_owned() };

@@ -2,8 +2,8 @@
 
 use std::net::IpAddr;
 
+use fluvial_model::compatibility;
 use fluvial_model::protocol::desired::Endpoint;
-use fluvial_model::protocol::features;
 use fluvial_model::protocol::report::AgentReport;
 use reqwest::Url;
 
@@ -24,14 +24,9 @@ fn is_loopback(address: &str) -> bool {
     host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback() || ip.is_unspecified())
 }
 
-/// Why a node cannot take part in a copy, or `None` if it can. `ends` are the copy's sources and target, and `needs`
-/// the features that it requires.
-pub(super) fn obstacle<'a>(
-    node: &AgentReport,
-    needs: &[String],
-    mut ends: impl Iterator<Item = &'a Endpoint>,
-) -> Option<String> {
-    if let Some(why) = features::too_old(format_args!("its agent (version {})", node.version), &node.features, needs) {
+/// Why a node cannot take part in a copy, or `None` if it can. `ends` are the copy's sources and target.
+pub(super) fn obstacle<'a>(node: &AgentReport, mut ends: impl Iterator<Item = &'a Endpoint>) -> Option<String> {
+    if let Some(why) = compatibility::mismatch("the cluster's agent", "the node", node.protocol) {
         return Some(why);
     }
     if node.address.is_empty() {
@@ -46,6 +41,7 @@ pub(super) fn obstacle<'a>(
 
 #[cfg(test)]
 mod tests {
+    use fluvial_model::compatibility::PROTOCOL;
     use fluvial_model::uri::Uri;
 
     use super::*;
@@ -70,21 +66,19 @@ mod tests {
     }
 
     #[test]
-    fn a_node_must_be_new_enough_listen_and_mean_the_same_servers() {
-        let needs = [features::SHARED_COPIES.to_owned()];
-        let why = |features: Vec<String>, address: &str, server: &str| {
-            let node = AgentReport { features, address: address.to_owned(), ..AgentReport::default() };
+    fn a_node_must_have_the_same_protocol_listen_and_mean_the_same_servers() {
+        let why = |protocol: u32, address: &str, server: &str| {
+            let node = AgentReport { protocol, address: address.to_owned(), ..AgentReport::default() };
             let mut store = end("s3://raw/a");
             store.options.insert("endpoint".to_owned(), server.to_owned());
-            obstacle(&node, &needs, [&store].into_iter()).unwrap_or_default()
+            obstacle(&node, [&store].into_iter()).unwrap_or_default()
         };
-        let all = features::supported;
-        assert_eq!(why(all(), "10.0.0.2:7462", "https://store.example"), "");
-        assert_eq!(why(all(), "127.0.0.1:7462", "http://127.0.0.1:9000"), "");
-        assert!(why(Vec::new(), "10.0.0.2:7462", "").contains("lacks support for shared-copies"));
-        assert!(why(all(), "", "").contains("--listen"));
+        assert_eq!(why(PROTOCOL, "10.0.0.2:7462", "https://store.example"), "");
+        assert_eq!(why(PROTOCOL, "127.0.0.1:7462", "http://127.0.0.1:9000"), "");
+        assert!(why(0, "10.0.0.2:7462", "").contains("upgrade the node"));
+        assert!(why(PROTOCOL, "", "").contains("--listen"));
         for server in ["http://127.0.0.1:9000", "localhost:9000", "http://[::1]:9000/"] {
-            assert!(why(all(), "10.0.0.2:7462", server).contains("loopback"), "{server}");
+            assert!(why(PROTOCOL, "10.0.0.2:7462", server).contains("loopback"), "{server}");
         }
     }
 }

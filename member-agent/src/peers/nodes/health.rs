@@ -45,10 +45,11 @@ impl Nodes {
             .collect()
     }
 
-    /// Asks the connected nodes about their machines. Returns the answers, and the names of the nodes that did not
-    /// answer in time.
+    /// Asks the nodes that are not frozen about their machines. Returns the answers, and the names of the nodes that
+    /// did not answer in time.
     pub async fn describe_machines(&self) -> (Vec<Machine>, Vec<String>) {
-        let mut silent: BTreeSet<String> = self.table().nodes.keys().cloned().collect();
+        let mut silent: BTreeSet<String> =
+            self.table().nodes.iter().filter(|(_, node)| !node.is_frozen()).map(|(name, _)| name.clone()).collect();
         let (answers, mut received) = mpsc::channel(silent.len().max(1));
         let _ = self.shared.machine_questions.send(answers);
         let deadline = Instant::now() + TIMEOUT;

@@ -2,6 +2,9 @@
 //!
 //! Pods have sessions too. A reader pod receives its dataset and the list of nodes to read from; its cache is not
 //! counted in reports. A PVC exporter receives no work, and is announced to the nodes.
+//!
+//! A session with a caller of another protocol number is frozen: it carries only heartbeats, the deny list and the
+//! caller's report about itself. It never ends its full sync, so the caller withdraws nothing.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -10,11 +13,11 @@ use bytes::Bytes;
 use fluvial_certs::Identity;
 use fluvial_certs::listen::Peer;
 use fluvial_model::caching::peer_cache::Node;
+use fluvial_model::compatibility::{self, PROTOCOL};
 use fluvial_model::fleet::liveness::UNREACHABLE_AFTER;
 use fluvial_model::health::Machine;
 use fluvial_model::manifest::BlockHash;
 use fluvial_model::protocol::desired::{CacheWork, PinnedVersion, Work};
-use fluvial_model::protocol::features;
 use fluvial_model::protocol::report::{AgentReport, Report, StoredReport};
 use fluvial_proto::clients::RequestStream;
 use fluvial_proto::services::ResponseStream;
@@ -106,8 +109,8 @@ impl AgentService for Nodes {
             Caller::Exporter(namespace) => format!("a pod with claims of {namespace}"),
         };
         let (out, messages) = mpsc::channel(OUTBOUND);
-        let (sent, number, seen, features, askers) = Default::default();
-        let session = Session { nodes: self.clone(), caller, node, out, sent, number, seen, features, askers };
+        let (sent, number, seen, is_frozen, askers) = Default::default();
+        let session = Session { nodes: self.clone(), caller, node, out, sent, number, seen, is_frozen, askers };
         self.shared.tasks.spawn(session.run(request.into_inner()));
         Ok(Response::new(Box::pin(ReceiverStream::new(messages))))
     }
@@ -224,8 +227,8 @@ struct Session {
     number: u64,
     /// The ledger cursor up to which changes have been sent.
     seen: u64,
-    /// The features of the caller.
-    features: Vec<String>,
+    /// Whether the caller has another protocol number.
+    is_frozen: bool,
     /// The channels that wait for the node's description of its machine.
     askers: Vec<mpsc::Sender<Machine>>,
 }
@@ -256,7 +259,10 @@ impl Session {
             // that the node keeps serving them.
             return Err(Status::unavailable("the cluster's agent has not heard from a hub since it started"));
         }
-        self.features.clone_from(&report.features);
+        if let Some(mismatch) = compatibility::mismatch("the cluster's agent", &self.node, report.protocol) {
+            tracing::warn!(node = self.node, "a session carries no work: {mismatch}");
+        }
+        self.is_frozen = report.protocol != PROTOCOL;
         self.enter(report)?;
 
         // Subscribe before anything is sent, so that no change is missed while the first messages go out.
@@ -274,16 +280,21 @@ impl Session {
             full: true,
             hubs: Vec::new(),
             recovering: false,
+            protocol: PROTOCOL,
         }))
         .await?;
         tracing::info!(node = self.node, "session established with a node");
-        // Send the peer list before any cache assignment.
-        self.send_node_list(&mut node_list).await?;
+        if !self.is_frozen {
+            // Send the peer list before any cache assignment.
+            self.send_node_list(&mut node_list).await?;
+            self.assign(Scope::All).await?;
+            // The node drops every assignment that a full sync has not mentioned, so name those that could not be sent.
+            let withheld_ids = self.withheld();
+            self.publish(Outbound::Synced(v1::Synced { revision: position.cursor, kept: withheld_ids })).await?;
+        } else if self.is_node() {
+            self.nodes.remerge_reports(self.nodes.caches_and_loads()).await.map_err(|error| refused(&error))?;
+        }
         let mut node_list_sent_at = Instant::now();
-        self.assign(Scope::All).await?;
-        // The node drops every assignment that a full sync has not mentioned, so name those that could not be sent.
-        let withheld_ids = self.withheld();
-        self.publish(Outbound::Synced(v1::Synced { revision: position.cursor, kept: withheld_ids })).await?;
 
         // From now on, send each change as it happens, and handle the caller's messages.
         let mut secrets_poll = tokio::time::interval_at(Instant::now() + SECRETS_INTERVAL, SECRETS_INTERVAL);
@@ -300,22 +311,22 @@ impl Session {
                     }
                 }
                 () = &mut silence_timeout => return Err(Status::deadline_exceeded("the node stopped responding")),
-                Ok(()) = ledger_changes.changed() => {
+                Ok(()) = ledger_changes.changed(), if !self.is_frozen => {
                     self.assign(Scope::Changes).await?;
                 }
                 // The cluster's Secrets change without any change to the ledger, so they are polled.
-                _ = secrets_poll.tick(), if shared.kubernetes.is_some() => {
+                _ = secrets_poll.tick(), if !self.is_frozen && shared.kubernetes.is_some() => {
                     self.assign(Scope::All).await?;
                 }
-                Ok(()) = node_list_due(&mut node_list, node_list_sent_at) => {
+                Ok(()) = node_list_due(&mut node_list, node_list_sent_at), if !self.is_frozen => {
                     self.send_node_list(&mut node_list).await?;
                     node_list_sent_at = Instant::now();
                     self.assign(Scope::ChangesAndScans).await?;
                 }
-                Some(Ok(())) = async { Some(unmet_rules.as_mut()?.changed().await) } => {
+                Some(Ok(())) = async { Some(unmet_rules.as_mut()?.changed().await) }, if !self.is_frozen => {
                     self.assign(Scope::ChangesAndScans).await?;
                 }
-                Ok(asker) = machine_questions.recv(), if self.is_node() => {
+                Ok(asker) = machine_questions.recv(), if !self.is_frozen && self.is_node() => {
                     self.askers.retain(|earlier| !earlier.is_closed());
                     self.askers.push(asker);
                     let question = Some(v1::ask::Question::DescribeMachine(v1::DescribeMachine {}));
@@ -349,16 +360,9 @@ impl Session {
             }
             Caller::Exporter(namespace) => {
                 let claims = report.claims.iter().map(|claim| format!("{namespace}/{claim}")).collect();
-                let filters = report.supports(features::SOURCE_FILTERS);
-                let keeps_links = report.supports(features::EXACT_MIRRORS);
-                let exporter = Node {
-                    name: report.address.clone(),
-                    address: report.address,
-                    claims,
-                    filters,
-                    keeps_links,
-                    ..Node::default()
-                };
+                // A frozen exporter is listed too, so that a read from it fails with the advice to upgrade.
+                let exporter =
+                    Node { name: report.address.clone(), address: report.address, claims, ..Node::default() };
                 let bytes_in_list =
                     |node: &Node| node.address.len() + node.claims.iter().map(String::len).sum::<usize>();
                 let list_bytes: usize = table.exporters.values().chain([&exporter]).map(bytes_in_list).sum();
@@ -406,7 +410,11 @@ impl Session {
             table.nodes.remove(&self.node).map(|state| state.reports.into_keys().collect::<Vec<_>>())
         };
         self.nodes.share();
-        let affected_ids = [affected_ids.unwrap_or_default(), self.nodes.loads(), self.withheld()].concat();
+        let affected_ids = if self.is_frozen {
+            self.nodes.caches_and_loads()
+        } else {
+            [affected_ids.unwrap_or_default(), self.nodes.loads()].concat()
+        };
         if let Err(error) = self.nodes.remerge_reports(affected_ids).await {
             tracing::error!(error = &error as &dyn std::error::Error, "failed to record a node's disconnection");
         }
@@ -483,13 +491,6 @@ impl Session {
             if secrets.are_lost() {
                 continue;
             }
-            let needed_features = features::needed(&work);
-            // A node that lacks a feature does not get the work. Merging the reports again tells the hub why.
-            if features::too_old(&self.node, &self.features, &needed_features).is_some() {
-                self.sent.insert(id.clone(), (generation, None));
-                self.nodes.remerge_reports(vec![id]).await.map_err(|error| refused(&error))?;
-                continue;
-            }
             // An engine's template holds commands that the node would run, so only the cluster's own is passed on.
             if self.nodes.shared.kubernetes.as_ref().is_some_and(|kubernetes| kubernetes.has_foreign_template(&work)) {
                 continue;
@@ -510,13 +511,8 @@ impl Session {
                 continue;
             }
             let work = work.to_json().map(String::into_bytes).map_err(|error| Status::internal(error.to_string()))?;
-            let assign = v1::Assign {
-                id: id.clone(),
-                generation,
-                work: work.into(),
-                secrets: secrets.0.into_iter().collect(),
-                features: needed_features,
-            };
+            let assign =
+                v1::Assign { id: id.clone(), generation, work: work.into(), secrets: secrets.0.into_iter().collect() };
             if !assign.fits_in_a_message() {
                 tracing::warn!(
                     id,
@@ -536,6 +532,8 @@ impl Session {
         match message {
             Inbound::Heartbeat(heartbeat) => self.publish(Outbound::Heartbeat(heartbeat)).await?,
             Inbound::AgentReport(_) if !self.is_node() => {}
+            // Without an acknowledgement, the caller sends the report again after its upgrade.
+            Inbound::Report(_) if self.is_frozen => {}
             Inbound::Report(v1::WorkReport { id, generation, .. }) if !self.is_node() => {
                 self.publish(Outbound::ReportStored(v1::Ack { id, generation, refused: String::new() })).await?;
             }
@@ -561,8 +559,7 @@ impl Session {
                 tracing::warn!(node = self.node, id = ack.id, why = ack.refused, "a node refused an assignment");
             }
             Inbound::Reply(reply) => {
-                // Ignore a reply that does not describe a machine. An older node does not know the query, and replies
-                // with a problem instead.
+                // Ignore a reply that does not describe a machine, such as that of a busy node.
                 if let Ok(machine) = serde_json::from_slice::<Machine>(&reply.data) {
                     let machine = Machine { name: self.node.clone(), ..machine.received_at(jiff::Timestamp::now()) };
                     for asker in self.askers.drain(..) {
@@ -633,8 +630,7 @@ fn reader_assignment(assignment: &Assignment, uid: &str) -> Option<Assignment> {
     }
 }
 
-/// The assignment as it is sent to a node. The fields that only the cluster's agent needs are cleared, because an older
-/// node would not store an assignment that has them.
+/// The assignment as it is sent to a node. The fields that only the cluster's agent acts on are cleared.
 fn node_assignment(assignment: &Assignment) -> Assignment {
     let mut own = assignment.clone();
     if let Work::Cache(cache) = &mut own.work {

@@ -152,13 +152,17 @@ impl EngineTasks {
         ranked_nodes.sort_by_key(|node| !node.is_cluster_agent);
         let eligible_names: Vec<String> =
             ranked_nodes.into_iter().map(|node| node.name).filter(|name| report_of(name).is_some()).collect();
-        // A disconnected worker keeps its role for `WORKER_GRACE`, in case it returns.
+        // A disconnected worker keeps its role for `WORKER_GRACE`, in case it returns. A frozen one keeps it until
+        // its upgrade.
         let mut topology = report.topology.clone().unwrap_or_default();
         absent_since.retain(|name, _| report_of(name).is_none() && topology.workers.contains(name));
         for absent_worker in topology.workers.iter().filter(|name| report_of(name).is_none()) {
             absent_since.entry(absent_worker.clone()).or_insert_with(Instant::now);
         }
-        let may_return = |name: &str| absent_since.get(name).is_some_and(|since| since.elapsed() < WORKER_GRACE);
+        let may_return = |name: &str| {
+            absent_since.get(name).is_some_and(|since| since.elapsed() < WORKER_GRACE)
+                || self.core.env.nodes.needs_upgrade(|node| node == name).is_some()
+        };
         topology.workers = topology.next_workers(&eligible_names, may_return, work.replicas() as usize);
         // The first worker is the engine's master.
         if let Some(NodeReport { host, port, .. }) = topology.workers.first().and_then(|master| report_of(master)) {

@@ -183,7 +183,7 @@ impl MountTasks {
     }
 
     /// Publishes the status of a mount that runs on another node, until cancelled. If the node has sent no report, the
-    /// status says whether it is disconnected or too old for the work.
+    /// status says whether it is disconnected or needs an upgrade.
     pub(crate) async fn mount_elsewhere(
         &self,
         id: &str,
@@ -202,7 +202,7 @@ impl MountTasks {
             let report = match nodes.last_report(&work.node, id, generation) {
                 Some(node_report @ Report::Mount(_)) => node_report,
                 _ if nodes.is_connected(&work.node) => {
-                    let problem = nodes.too_old(id, |node| node == work.node);
+                    let problem = nodes.needs_upgrade(|node| node == work.node);
                     Report::Mount(MountReport { root: work.root.clone(), problem, ..MountReport::default() })
                 }
                 _ => Report::Mount(disconnected_report()),

@@ -169,7 +169,7 @@ impl ScanTasks {
                     "no node that the Dataset's nodeAffinity allows is connected to list the host directory".to_owned();
                 return Err(WorkError::Problem(Problem { reason: Reason::NodeAway, message, retrying: true }));
             };
-            if let Some(problem) = nodes.too_old(id, |name| name == node) {
+            if let Some(problem) = nodes.needs_upgrade(|name| name == node) {
                 return Err(WorkError::Problem(problem));
             }
             if let Some(Report::Scan(mut report)) = nodes.last_report(&node, id, generation) {
