@@ -1,13 +1,16 @@
-//! What a relay forwards of its source, also when the serving agent lacks the newer calls.
+//! What a relay forwards of its source, and that agents with different protocols do not work together.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
-use fluvial_certs::Authority;
+use fluvial_certs::{Authority, Identity};
 use fluvial_macros::dyn_async;
 use fluvial_member_agent::peers::relay::{RelayBackend, Relays, StaticExports};
+use fluvial_model::compatibility::{HEADER, PROTOCOL};
 use fluvial_model::file_report::{FileReason, ReportedFile};
 use fluvial_model::manifest::{Digest, Entry, File, RelativePath};
+use fluvial_proto::clients::RelayServiceClient;
+use fluvial_proto::v1;
 use fluvial_proto::v1::relay_service_server::RelayServiceServer;
 use fluvial_transfer::TransferError;
 use fluvial_transfer::backend::readonly::{ReadOnly, Source};
@@ -16,6 +19,8 @@ use fluvial_transfer::backend::{Attributes, Detail, Found, Tag};
 use jiff::Timestamp;
 use tokio::sync::mpsc;
 use tonic::service::Routes;
+use tonic::transport::Endpoint;
+use tonic::{Code, Request};
 
 use crate::reverse::{Agent, OPERATION, direct, domain};
 
@@ -150,10 +155,42 @@ async fn refusal_of_the_relay_is_not_that_of_a_file() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn calls_that_an_older_agent_lacks_do_not_fail() {
-    relayed(Some(Routes::default()), async |relay| {
-        assert_eq!(relay.remote_digest(&path("3"), &Tag("v1".into()), 3).await.unwrap(), None);
-        assert!(relay.attributes(&path("3")).await.unwrap().unread.unwrap().contains("upgrade"));
-    })
-    .await;
+async fn a_caller_with_another_protocol_is_told_which_side_to_upgrade() {
+    let authority = Authority::generate(domain(), Timestamp::now()).unwrap();
+    let source = Agent::new(&authority, "source");
+    let target = Agent::new(&authority, "target");
+    let (_server, address) = source.listen().await;
+    let channel = target.dialler.channel(&address, &Identity::Cluster { name: "source".to_owned() }).unwrap();
+    // Unlike the agent's client, the generated one states no number by itself.
+    let mut client = v1::relay_service_client::RelayServiceClient::new(channel);
+    for (number, advice) in [(None, "upgrade the calling agent"), (Some(PROTOCOL + 1), "upgrade the serving agent")] {
+        let mut request = Request::new(v1::RelayStatRequest::default());
+        if let Some(number) = number {
+            request.metadata_mut().insert(HEADER, number.into());
+        }
+        let refused = Box::pin(client.stat(request)).await.unwrap_err();
+        assert!(refused.code() == Code::Unavailable && refused.message().ends_with(advice), "{refused}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn neither_the_answer_nor_the_error_of_a_server_that_states_no_protocol_is_believed() {
+    let folder = tempfile::tempdir().unwrap();
+    std::fs::create_dir(folder.path().join("claim")).unwrap();
+    let given = ["claim".to_owned()].into();
+    let claims =
+        fluvial_member_agent::peers::relay::Claims { folder: folder.path().to_owned(), given, is_writable: false };
+    // The number is stated by the agent's listener, which this server lacks.
+    let routes = Routes::new(RelayServiceServer::new(Relays::new(1, StaticExports::Claims(claims))));
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let endpoint = Endpoint::from_shared(format!("http://{}", listener.local_addr().unwrap())).unwrap();
+    let incoming = tonic::transport::server::TcpIncoming::from(listener);
+    let server = tokio::spawn(tonic::transport::Server::builder().add_routes(routes).serve_with_incoming(incoming));
+    let mut client = RelayServiceClient::new(endpoint.connect_lazy());
+    for path in ["", "missing"] {
+        let request = v1::RelayStatRequest { operation: "claim".into(), path: path.into(), ..Default::default() };
+        let refused = client.stat(request).await.unwrap_err();
+        assert!(refused.message().ends_with("upgrade the serving agent"), "{refused}");
+    }
+    server.abort();
 }

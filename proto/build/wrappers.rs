@@ -8,6 +8,9 @@ use prost_types::{FileDescriptorSet, MethodDescriptorProto, ServiceDescriptorPro
 const WITH_CLIENT: [&str; 7] =
     ["AgentService", "CopyService", "HubService", "NodeService", "ReadService", "RelayService", "ShareService"];
 
+/// The services that agents call on each other only if they have the same protocol number.
+const BETWEEN_AGENTS: [&str; 3] = ["CopyService", "RelayService", "ShareService"];
+
 /// Generates a call of `service!` for each service.
 pub fn services(descriptors: &FileDescriptorSet) -> String {
     // Each call names the service, its response stream types, and the signatures of its methods.
@@ -40,7 +43,9 @@ pub fn clients(descriptors: &FileDescriptorSet) -> String {
             format!("{}({input}) -> {output};", method.name().to_snake_case())
         };
         let methods: String = service.method.iter().map(signature).collect();
-        format!("client!({module}::{}_client::{}Client, {methods});\n", service.name().to_snake_case(), service.name())
+        let name = service.name();
+        let between_agents = BETWEEN_AGENTS.contains(&name);
+        format!("client!({module}::{}_client::{name}Client, {between_agents}, {methods});\n", name.to_snake_case())
     };
     all_services(descriptors).filter(|(_, service)| WITH_CLIENT.contains(&service.name())).map(call).collect()
 }

@@ -9,6 +9,8 @@
 //! | agent | on the cluster agent: this cluster's nodes and joined pods |
 //! | join | anyone, if nodes join through this agent: the request carries its own credential |
 //!
+//! Relay, share and copy also require the caller to state this agent's protocol number. Every response states it.
+//!
 //! Invariants: where a certificate is required, the rules depend on nothing else; revoking a certificate closes its
 //! connections and blocks new ones; connections and requests are bounded.
 
@@ -23,6 +25,7 @@ use fluvial_certs::listen::{
 use fluvial_certs::tls::ALPN_REVERSE;
 use fluvial_certs::{Identity, Reloadable, TrustDomain};
 use fluvial_model::backoff::Backoff;
+use fluvial_model::compatibility::{self, HEADER, PROTOCOL};
 use fluvial_proto::v1::agent_service_server::SERVICE_NAME as AGENT;
 use fluvial_proto::v1::copy_service_server::SERVICE_NAME as COPY;
 use fluvial_proto::v1::join_service_server::SERVICE_NAME as JOIN;
@@ -152,8 +155,9 @@ pub struct AgentHandler {
 }
 
 impl AgentHandler {
-    /// The status with which a request for `path` is refused, or `None` if the peer may make it.
-    fn refusal(&self, peer: &Peer, path: &str) -> Option<tonic::Status> {
+    /// The status with which a request is refused, or `None` if the peer may make it.
+    fn refusal(&self, peer: &Peer, request: &Request<Incoming>) -> Option<tonic::Status> {
+        let path = request.uri().path();
         let service = path.strip_prefix('/').and_then(|rest| rest.split('/').next()).unwrap_or_default();
         if service == JOIN && self.rules.accepts_joins {
             return None;
@@ -165,8 +169,15 @@ impl AgentHandler {
             return Some(tonic::Status::permission_denied(revoked.to_string()));
         }
         let identity = &verified.identity;
-        (!self.rules.allow(service, Some(identity)))
-            .then(|| tonic::Status::permission_denied(format!("{} may not call {service}", identity.path())))
+        if !self.rules.allow(service, Some(identity)) {
+            return Some(tonic::Status::permission_denied(format!("{} may not call {service}", identity.path())));
+        }
+        // A node or pod of any protocol gets a session, and the manifest blocks of the work that it has.
+        if service == AGENT {
+            return None;
+        }
+        let number = compatibility::from_header(request.headers().get(HEADER).and_then(|value| value.to_str().ok()));
+        compatibility::mismatch("the serving agent", "the calling agent", number).map(tonic::Status::unavailable)
     }
 }
 
@@ -176,17 +187,19 @@ impl RequestHandler for AgentHandler {
     }
 
     fn answer(&self, peer: &Peer, mut request: Request<Incoming>) -> Answer {
-        if let Some(status) = self.refusal(peer, request.uri().path()) {
-            let refusal: Response<Body> = status.into_http();
-            return Box::pin(std::future::ready(refusal));
-        }
+        let refusal = self.refusal(peer, &request);
         request.extensions_mut().insert(peer.clone());
         let services = self.services.clone();
         Box::pin(async move {
-            match services.oneshot(request.map(Body::new)).await {
-                Ok(response) => response,
-                Err(never) => match never {},
-            }
+            let mut response: Response<Body> = match refusal {
+                Some(status) => status.into_http(),
+                None => match services.oneshot(request.map(Body::new)).await {
+                    Ok(response) => response,
+                    Err(never) => match never {},
+                },
+            };
+            response.headers_mut().insert(HEADER, PROTOCOL.into());
+            response
         })
     }
 
@@ -233,7 +246,7 @@ impl Drop for DialledHandler {
 /// over them. Never returns.
 ///
 /// The first connection is always redialled. The additional ones are redialled only while that agent reads batches over
-/// a reverse connection, because an older agent, or one that dials this agent itself, does not expect them.
+/// a reverse connection, because an agent that dials this agent itself does not expect them.
 pub async fn keep_dialling(dialler: &Dialler, handler: &AgentHandler, cluster: &str, address: &str, operation: &str) {
     // The number of reverse connections over which the other agent reads batches.
     let batching_connections = watch::Sender::new(0);

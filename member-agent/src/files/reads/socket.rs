@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use fluvial_engine::PART_BYTES;
+use fluvial_model::compatibility::{self, HEADER, PROTOCOL};
 use fluvial_model::routing::reads::http::etag;
 use fluvial_mount::wire;
 use nix::sys::memfd::{MFdFlags, memfd_create};
@@ -35,6 +36,9 @@ const MAX_REPORTED_BYTES: u64 = 1 << 44;
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Request {
+    /// The protocol number of a client of Fluvial's own. Other programs state none.
+    #[serde(rename = "fluvial-protocol")]
+    protocol: Option<u32>,
     access_key_id: String,
     secret_access_key: String,
     namespace: String,
@@ -72,7 +76,8 @@ pub(super) async fn serve(socket: UnixSeqpacket, grants: &Grants, budget: &Arc<S
             )),
         };
         let failed = |error: ReadError| (json!({ "code": error.status().as_u16(), "error": error.to_string() }), None);
-        let (reply, file) = opened.unwrap_or_else(failed);
+        let (mut reply, file) = opened.unwrap_or_else(failed);
+        reply[HEADER] = PROTOCOL.into();
         timeout(IDLE_TIMEOUT, wire::send(&socket, &reply, file.as_deref())).await??;
     }
 }
@@ -85,6 +90,9 @@ async fn open(
     grants: &Grants,
     budget: &Arc<Semaphore>,
 ) -> Result<(Value, Option<Arc<File>>), ReadError> {
+    if let Some(why) = request.protocol.and_then(|number| compatibility::mismatch("the agent", "the client", number)) {
+        return Err(ReadError::Invalid(why));
+    }
     let Request { access_key_id, secret_access_key, namespace, dataset, path, root, fetch, locations, .. } = request;
     let expected = grants.secret_key(&access_key_id).await?;
     // Compare hashes instead of the secrets, because `blake3::Hash` compares in constant time.
