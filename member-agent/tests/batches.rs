@@ -22,7 +22,7 @@ use jiff::Timestamp;
 use tokio::sync::{RwLock, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
-use tonic::{Code, Status};
+use tonic::Code;
 
 use crate::reverse::{Agent, OPERATION, domain};
 
@@ -53,9 +53,8 @@ struct Bed {
 }
 
 impl Bed {
-    /// Runs `check` against a relay. `serves` receives the folder and each call's name before the call is served, and
-    /// returns whether the serving agent supports that call.
-    async fn run(serves: fn(&Path, &str) -> bool, check: impl AsyncFnOnce(Self)) {
+    /// Runs `check` against a relay. `before` receives the folder and each call's name before the call is served.
+    async fn run(before: fn(&Path, &str), check: impl AsyncFnOnce(Self)) {
         let disk = tempfile::tempdir().unwrap();
         let authority = Authority::generate(domain(), Timestamp::now()).unwrap();
         let mut source = Agent::new(&authority, "source");
@@ -67,12 +66,12 @@ impl Bed {
         let paused = pause.clone();
         source.handler.services = source.handler.services.layer(from_fn(move |request: Request, next: Next| {
             let call = request.uri().path().rsplit('/').next().unwrap().to_owned();
-            let is_served = serves(&folder, &call);
+            before(&folder, &call);
             seen.lock().unwrap().push(call);
             let paused = paused.clone();
             async move {
                 drop(paused.read().await);
-                if is_served { next.run(request).await } else { Status::unimplemented("").into_http() }
+                next.run(request).await
             }
         }));
         let _served =
@@ -110,12 +109,12 @@ impl Bed {
 #[tokio::test]
 async fn small_files_share_calls_and_a_bad_one_fails_alone() {
     Bed::run(
-        |_, _| true,
+        |_, _| (),
         async |bed| {
             for number in (0..640).filter(|number| *number != 100) {
                 fs::write(bed.folder.join(format!("source/{number}")), number.to_string()).unwrap();
             }
-            // The first read connects, and finds out that batches are served.
+            // The first read connects.
             assert_eq!(bed.relay.read(&path(0), None, 0, 9).await.unwrap(), "0");
             // The server answers only when all reads are queued, so their batches do not depend on the machine's speed.
             let paused = bed.pause.write().await;
@@ -149,7 +148,7 @@ async fn small_files_share_calls_and_a_bad_one_fails_alone() {
 #[tokio::test]
 async fn a_long_range_ends_with_its_file() {
     Bed::run(
-        |_, _| true,
+        |_, _| (),
         async |bed| {
             let data = noise(2 * MIB);
             fs::write(bed.folder.join("source/file"), &data).unwrap();
@@ -165,7 +164,7 @@ async fn a_long_range_ends_with_its_file() {
 #[tokio::test]
 async fn only_the_changed_chunks_are_read() {
     Bed::run(
-        |_, _| true,
+        |_, _| (),
         async |bed| {
             for size in [5 * MIB, 17 * MIB] {
                 let old = noise(size);
@@ -195,7 +194,6 @@ async fn an_old_version_that_is_damaged_after_the_comparison_does_no_harm() {
         if call == "ReadBatch" && fs::create_dir(folder.join("damaged")).is_ok() {
             fs::write(folder.join("target/file"), vec![0; 15 * MIB]).unwrap();
         }
-        true
     };
     Bed::run(damage, async |bed| {
         // The file has more pieces than are read at once, so some of the old ones are read only after the damage.
@@ -203,21 +201,6 @@ async fn an_old_version_that_is_damaged_after_the_comparison_does_no_harm() {
         let new = old.chunks(200_000).collect::<Vec<_>>().join(&0);
         assert!(bed.replace(&old, &new).await > 8 * MIB);
     })
-    .await;
-}
-
-#[tokio::test]
-async fn an_older_agent_is_asked_once_for_a_batch_and_sends_whole_files() {
-    Bed::run(
-        |_, call| !["ReadBatch", "Cut"].contains(&call),
-        async |bed| {
-            let data = noise(9 * MIB);
-            assert_eq!(bed.replace(&data[1..], &data).await, data.len());
-            let tag = bed.relay.stat(&path("file")).await.unwrap().tag;
-            assert!(bed.relay.read_listed(&path("file"), &tag, data.len() as u64).await.unwrap().2 == data);
-            assert_eq!((bed.count("ReadBatch"), bed.count("Cut")), (1, 1));
-        },
-    )
     .await;
 }
 
@@ -229,7 +212,7 @@ async fn batches_are_bounded_and_hold_their_memory_until_they_are_sent() {
     let relays = Relays::new(1, StaticExports::Claims(claims));
     let batch = |count, length| {
         let ranges = vec![v1::RelayRange { path: "../outside".to_owned(), length, ..Default::default() }; count];
-        let request = v1::RelayBatchRequest { operation: "claim".to_owned(), source: 0, ranges, accepts_stride: true };
+        let request = v1::RelayBatchRequest { operation: "claim".to_owned(), source: 0, ranges };
         relays.read_batch(tonic::Request::new(request)).map(|response| response.map_err(|status| status.code()))
     };
     for (count, length) in [(65, 1), (2, MIB as u64), (2, u64::MAX)] {

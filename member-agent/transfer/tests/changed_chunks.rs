@@ -32,8 +32,8 @@ impl Relay for Counted {
         self.bytes.load(Ordering::Relaxed)
     }
 
-    async fn chunks(&self, request: &ChunkRequest) -> Result<Option<Chunks>, TransferError> {
-        read_chunks(&*self.backend, request).await.map(Some)
+    async fn chunks(&self, request: &ChunkRequest) -> Result<Chunks, TransferError> {
+        read_chunks(&*self.backend, request).await
     }
 }
 

@@ -133,17 +133,6 @@ impl Sharing {
         Ok(connector.connect_lazily(&dial::endpoint(dial::NO_HOST)?))
     }
 
-    /// Whether the node or exporter pod of this name supports source filters.
-    pub(crate) fn filters(&self, name: &str) -> bool {
-        self.workers.changed().borrow().iter().any(|node| node.name == name && node.filters)
-    }
-
-    /// Whether the node or exporter pod of this name supports exact mirrors: it can list all symbolic links, and report
-    /// what a copy cannot preserve.
-    pub(crate) fn keeps_links(&self, name: &str) -> bool {
-        self.workers.changed().borrow().iter().any(|node| node.name == name && node.keeps_links)
-    }
-
     /// The name of and a channel to the first worker of a dataset's external engine.
     pub(crate) fn master(&self, uid: &str) -> Option<(String, Channel)> {
         let node = self.workers.master(uid)?;

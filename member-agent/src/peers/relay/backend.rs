@@ -1,15 +1,13 @@
 //! The client side of a relay: a source read through another agent.
 
-use std::collections::HashMap;
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use fluvial_macros::dyn_async;
 use fluvial_model::backends::{self, Capabilities};
 use fluvial_model::file_report::ReportedFile;
-use fluvial_model::manifest::{DIRECTORY_MODE, Digest, Entry, File, RelativePath};
-use fluvial_model::poison::Locked as _;
+use fluvial_model::manifest::{Digest, Entry, File, RelativePath};
 use fluvial_proto::v1;
 use fluvial_transfer::TransferError;
 use fluvial_transfer::backend::limited::Rate;
@@ -50,9 +48,6 @@ pub struct RelayBackend {
     /// The source's capabilities, as far as they are known here.
     capabilities: Capabilities,
     skipped: SkipLog,
-    /// The directory modes from the last listing that differ from the default. They are kept because an older agent
-    /// sends the modes of an object store's directories only in listings.
-    listed_modes: Arc<Mutex<HashMap<RelativePath, u32>>>,
 }
 
 impl RelayBackend {
@@ -66,7 +61,6 @@ impl RelayBackend {
             source,
             capabilities: Capabilities::TREE,
             skipped: SkipLog::default(),
-            listed_modes: Arc::default(),
         }
     }
 
@@ -97,16 +91,6 @@ impl RelayBackend {
 
     fn is_object_store(&self) -> bool {
         !self.capabilities.has_directories()
-    }
-
-    /// Converts the attributes in a response. An older agent sends none; an object's attributes are then marked as
-    /// unread.
-    fn attributes_of(&self, sent: Option<v1::RelayAttributes>) -> Attributes {
-        const UNREAD: &str =
-            "its content headers, user metadata and tags could not be read: upgrade the source's agent";
-        let unread =
-            || Attributes { unread: self.is_object_store().then(|| UNREAD.to_owned()), ..Attributes::default() };
-        sent.map_or_else(unread, attributes_from_wire)
     }
 
     fn stat_request(&self, path: &RelativePath, directory: bool) -> v1::RelayStatRequest {
@@ -188,38 +172,32 @@ impl RelayBackend {
         answer.map(tonic::Response::into_inner).map_err(|status| self.failed("write", path, &status))
     }
 
-    /// The queue for batched reads. `None` if the other agent does not support batches.
-    async fn batches(&self, path: &RelativePath) -> Result<Option<&Batches>, TransferError> {
+    /// The queue for batched reads. `None` if the connections carry no batches.
+    fn batches(&self) -> Option<&Batches> {
         self.connections.open_all();
-        let are_served =
-            self.connections.serves_batches().await.map_err(|status| self.failed("read", path, &status))?;
-        Ok(are_served.then(|| {
-            self.batches.get_or_init(|| Batches::start(self.connections.clone(), &self.operation, self.source))
-        }))
+        let start = || Batches::start(self.connections.clone(), &self.operation, self.source);
+        self.connections.carries_batches.then(|| self.batches.get_or_init(start))
     }
 
-    /// Reads a range of any length in batches. `None` if the other agent does not support batches.
+    /// Reads a range of any length in batches.
     async fn read_batched(
         &self,
+        batches: &Batches,
         path: &RelativePath,
         tag: Option<&Tag>,
         offset: u64,
         length: u64,
-    ) -> Result<Option<Bytes>, TransferError> {
-        let Some(batches) = self.batches(path).await? else { return Ok(None) };
+    ) -> Result<Bytes, TransferError> {
         let end = offset.saturating_add(length);
         let ranges =
             (offset..end).step_by(CHUNK as usize).map(|start| range_to_wire(path, tag, start, CHUNK.min(end - start)));
         let mut answers = futures::stream::iter(ranges).map(|range| batches.read(range)).buffered(RANGES_AT_ONCE);
         let mut data = Vec::new();
         while let Some(answer) = answers.next().await {
-            let Some((result, chunk)) = if_implemented(answer.map_err(|status| self.failed("read", path, &status)))?
-            else {
-                return Ok(None);
-            };
+            let (result, chunk) = answer.map_err(|status| self.failed("read", path, &status))?;
             // A read of one chunk needs no copying.
             if length <= CHUNK {
-                return Ok(Some(chunk));
+                return Ok(chunk);
             }
             data.reserve_exact(length as usize - data.len());
             data.extend_from_slice(&chunk);
@@ -228,37 +206,29 @@ impl RelayBackend {
                 break;
             }
         }
-        Ok(Some(data.into()))
+        Ok(data.into())
     }
 
-    /// Reads a whole file with its entry and attributes in batches, and fails if it no longer has `tag`. `None` if the
-    /// other agent does not support batches.
+    /// Reads a whole file with its entry and attributes in batches, and fails if it no longer has `tag`.
     async fn read_listed_batched(
         &self,
+        batches: &Batches,
         path: &RelativePath,
         tag: &Tag,
         size: u64,
-    ) -> Result<Option<(Entry, Attributes, Bytes)>, TransferError> {
-        let Some(batches) = self.batches(path).await? else { return Ok(None) };
+    ) -> Result<(Entry, Attributes, Bytes), TransferError> {
         if size > CHUNK {
             let (found, attributes, data) =
                 tokio::try_join!(self.stat(path), self.attributes(path), self.read(path, Some(tag), 0, size))?;
-            return Ok(Some((self.entry_of_version(found, tag)?, attributes, data)));
+            if found.tag != *tag {
+                return Err(TransferError::Changed { backend: self.name.clone(), path: found.path.to_string() });
+            }
+            return Ok((found.entry, attributes, data));
         }
         let answer = batches.read(v1::RelayRange { listed: true, ..range_to_wire(path, Some(tag), 0, size) }).await;
-        let Some((result, data)) = if_implemented(answer.map_err(|status| self.failed("read", path, &status)))? else {
-            return Ok(None);
-        };
+        let (result, data) = answer.map_err(|status| self.failed("read", path, &status))?;
         let found = result.found.and_then(from_wire).ok_or_else(|| self.invalid_entry("read", path))?;
-        Ok(Some((found.entry, self.attributes_of(result.attributes), data)))
-    }
-
-    /// The entry of a file, if the file still has this tag. Otherwise fails with `Changed`.
-    fn entry_of_version(&self, found: Found, tag: &Tag) -> Result<Entry, TransferError> {
-        if found.tag != *tag {
-            return Err(TransferError::Changed { backend: self.name.clone(), path: found.path.to_string() });
-        }
-        Ok(found.entry)
+        Ok((found.entry, attributes_from_wire(result.attributes.unwrap_or_default()), data))
     }
 
     /// Reads up to `length` bytes, and the file's metadata if requested, with a single call instead of a batch.
@@ -277,7 +247,7 @@ impl RelayBackend {
         while let Some(chunk) = self.next(OP, path, &mut answers, ANSWER).await? {
             if let Some(entry) = chunk.found {
                 let entry = from_wire(entry).ok_or_else(|| self.invalid_entry(OP, path))?;
-                metadata = Some((entry, self.attributes_of(chunk.attributes)));
+                metadata = Some((entry, attributes_from_wire(chunk.attributes.unwrap_or_default())));
             }
             // If the first chunk has all the data, return it without copying.
             if data.is_empty() && chunk.data.len() == length {
@@ -295,14 +265,6 @@ impl RelayBackend {
     }
 }
 
-/// Converts the error "unimplemented", from an older agent that lacks the call, into `None`.
-fn if_implemented<T>(result: Result<T, TransferError>) -> Result<Option<T>, TransferError> {
-    match result {
-        Err(TransferError::Server { status: 501, .. }) => Ok(None),
-        result => result.map(Some),
-    }
-}
-
 #[dyn_async]
 impl Owners for RelayBackend {
     async fn owners(&self, paths: &[RelativePath]) -> Result<Vec<Option<Ownership>>, TransferError> {
@@ -314,10 +276,7 @@ impl Owners for RelayBackend {
             paths: paths.iter().map(ToString::to_string).collect(),
         };
         let mut client = self.connections.client();
-        let Some(answer) = if_implemented(self.call(OP, &root, client.get_owners(request)).await)? else {
-            let what = format!("the agent that reads {} is too old to send owners: upgrade it", self.name);
-            return Err(TransferError::BadJob { what });
-        };
+        let answer = self.call(OP, &root, client.get_owners(request)).await?;
         self.connections.charge(size_on_wire(&answer)).await;
         if answer.owners.len() != paths.len() {
             return Err(self.invalid_entry(OP, &root));
@@ -336,9 +295,8 @@ impl Relay for RelayBackend {
         self.connections.wire_bytes()
     }
 
-    /// Has the other agent split a range into chunks and hash them, so that the data need not be sent. `None` if that
-    /// agent is too old for this.
-    async fn chunks(&self, chunk_request: &ChunkRequest) -> Result<Option<Chunks>, TransferError> {
+    /// Has the other agent split a range into chunks and hash them, so that the data need not be sent.
+    async fn chunks(&self, chunk_request: &ChunkRequest) -> Result<Chunks, TransferError> {
         const OP: &str = "hash";
         let ChunkRequest { path, tag, range, average_size, part_size } = chunk_request;
         let request = v1::RelayCutRequest {
@@ -349,15 +307,13 @@ impl Relay for RelayBackend {
             part_size: *part_size,
         };
         let mut client = self.connections.client();
-        let Some(mut answers) = if_implemented(self.call(OP, path, client.cut(request)).await)? else {
-            return Ok(None);
-        };
+        let mut answers = self.call(OP, path, client.cut(request)).await?;
         let mut all_chunks = Chunks::default();
         while let Some(page) = self.next(OP, path, &mut answers, NEXT_PAGE).await? {
             self.connections.charge(size_on_wire(&page)).await;
             all_chunks.append(chunks_from_wire(page).ok_or_else(|| self.invalid_entry(OP, path))?, chunk_request);
         }
-        Ok(Some(all_chunks))
+        Ok(all_chunks)
     }
 }
 
@@ -383,15 +339,8 @@ impl Source for RelayBackend {
         const OP: &str = "list";
         self.connections.open_all();
         let root = RelativePath::root();
-        let prefer_tags = detail == Detail::Tags;
-        self.listed_modes.locked().clear();
-        let request = v1::RelayListRequest {
-            operation: self.operation.clone(),
-            source: self.source,
-            tags_only: prefer_tags && !self.is_object_store(),
-            prefer_tags,
-            with_skipped: true,
-        };
+        let tags_only = detail == Detail::Tags;
+        let request = v1::RelayListRequest { operation: self.operation.clone(), source: self.source, tags_only };
         let mut client = self.connections.client();
         let mut pages = self.call(OP, &root, client.list(request)).await?;
         while let Some(page) = self.next(OP, &root, &mut pages, NEXT_PAGE).await? {
@@ -399,13 +348,6 @@ impl Source for RelayBackend {
             self.skipped.extend(page.skipped.into_iter().map(skipped_from_wire));
             for entry in page.entries {
                 let entry = from_wire(entry).ok_or_else(|| self.invalid_entry(OP, &root))?;
-                // Remember the modes of an object store's directories, which an older agent sends only in listings.
-                if let Entry::Directory { mode } = entry.entry
-                    && mode != DIRECTORY_MODE
-                    && self.is_object_store()
-                {
-                    self.listed_modes.locked().insert(entry.path.clone(), mode);
-                }
                 if entry_sender.send(entry).await.is_err() {
                     return Ok(());
                 }
@@ -422,9 +364,9 @@ impl Source for RelayBackend {
         match self.stat_entry(path, true).await {
             Ok(Found { entry: Entry::Directory { mode }, .. }) => Ok(Some(mode)),
             Err(error) if error.is_transient() => Err(error),
-            // After any other outcome, use the mode from the last listing. Errors are not passed on: not every source
-            // has directories, and a source that cannot be read at all fails in its listing.
-            _ => Ok(self.listed_modes.locked().get(path).copied()),
+            // Other errors are not passed on: not every source has directories, and a source that cannot be read at all
+            // fails in its listing.
+            _ => Ok(None),
         }
     }
 
@@ -449,10 +391,10 @@ impl Source for RelayBackend {
         }
         let mut client = self.connections.client();
         let sent = self.call("stat", path, client.get_attributes(self.stat_request(path, false))).await;
-        Ok(self.attributes_of(if_implemented(sent)?))
+        sent.map(attributes_from_wire)
     }
 
-    /// Has the other agent compute a file's digest. `None` if it is too old for this, or sends no digest.
+    /// Has the other agent compute a file's digest. `None` if it sends none.
     async fn remote_digest(&self, path: &RelativePath, tag: &Tag, size: u64) -> Result<Option<Digest>, TransferError> {
         const OP: &str = "hash";
         let request = v1::RelayDigestRequest {
@@ -463,9 +405,7 @@ impl Source for RelayBackend {
             size,
         };
         let mut client = self.connections.client();
-        let Some(mut answers) = if_implemented(self.call(OP, path, client.digest(request)).await)? else {
-            return Ok(None);
-        };
+        let mut answers = self.call(OP, path, client.digest(request)).await?;
         while let Some(answer) = self.next(OP, path, &mut answers, ANSWER).await? {
             self.connections.charge(size_on_wire(&answer)).await;
             if let Ok(digest) = answer.blake3[..].try_into() {
@@ -481,15 +421,14 @@ impl Source for RelayBackend {
         tag: &Tag,
         size: u64,
     ) -> Result<(Entry, Attributes, Bytes), TransferError> {
-        if let Some(read) = self.read_listed_batched(path, tag, size).await? {
-            return Ok(read);
+        if let Some(batches) = self.batches() {
+            return self.read_listed_batched(batches, path, tag, size).await;
         }
         let request =
             v1::RelayReadRequest { stat_first: true, listed: true, ..self.read_request(path, Some(tag), size) };
         let (found, data) = self.read_all(path, request).await?;
         let (found, attributes) = found.ok_or_else(|| self.invalid_entry("read", path))?;
-        // Check the tag here, because an older agent ignores it and reads whichever version it finds.
-        Ok((self.entry_of_version(found, tag)?, attributes, data))
+        Ok((found.entry, attributes, data))
     }
 
     async fn read(
@@ -499,8 +438,8 @@ impl Source for RelayBackend {
         offset: u64,
         length: u64,
     ) -> Result<Bytes, TransferError> {
-        if let Some(data) = self.read_batched(path, tag, offset, length).await? {
-            return Ok(data);
+        if let Some(batches) = self.batches() {
+            return self.read_batched(batches, path, tag, offset, length).await;
         }
         let request = v1::RelayReadRequest { offset, ..self.read_request(path, tag, length) };
         self.read_all(path, request).await.map(|(_, data)| data)

@@ -39,8 +39,7 @@ pub(super) struct Batches {
 
 impl Batches {
     pub(super) fn start(connections: Arc<Connections>, operation: &str, source: u32) -> Self {
-        let empty =
-            v1::RelayBatchRequest { operation: operation.to_owned(), source, ranges: Vec::new(), accepts_stride: true };
+        let empty = v1::RelayBatchRequest { operation: operation.to_owned(), source, ranges: Vec::new() };
         let (queue, reads) = mpsc::channel(4 * BATCH_RANGES);
         Self { queue, _dispatcher: AbortOnDropHandle::new(fluvial_runtime::spawn(dispatch(connections, empty, reads))) }
     }

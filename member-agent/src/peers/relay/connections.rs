@@ -1,11 +1,9 @@
 //! The connections of one operation to the agent that serves its sources, and the Link's rate limit for them.
 //!
 //! TCP sends one window per round trip, so a link with high latency needs several connections. Each additional
-//! connection is used only once it has answered an empty batch, so one that never connects delays nothing. The
-//! additional connections are abandoned if the other agent does not support batches, since such an agent dials only one
-//! reverse connection.
+//! connection is used only once it has answered an empty batch, so one that never connects delays nothing.
 
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
 
@@ -14,11 +12,11 @@ use fluvial_model::poison::Locked as _;
 use fluvial_proto::clients::RelayServiceClient;
 use fluvial_proto::v1;
 use fluvial_transfer::backend::limited::{Limit, Rate};
-use tokio::sync::{OnceCell, OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
+use tonic::Status;
 use tonic::transport::Channel;
-use tonic::{Code, Status};
 
 use crate::state::memory::CHUNK;
 
@@ -61,7 +59,9 @@ pub struct Connections {
     open: Arc<Open>,
     /// The additional connections that have not been opened yet.
     further: Mutex<Vec<Channel>>,
-    serves_batches: OnceCell<bool>,
+    pub(super) carries_batches: bool,
+    /// Whether any call has succeeded.
+    has_connected: AtomicBool,
     turn: AtomicUsize,
     /// How many responses have arrived so far, on any connection.
     responses: AtomicU64,
@@ -84,7 +84,8 @@ impl Connections {
             operation: operation.to_owned(),
             open,
             further: Mutex::new(further),
-            serves_batches: OnceCell::new(),
+            carries_batches: true,
+            has_connected: AtomicBool::new(false),
             turn: AtomicUsize::new(0),
             responses: AtomicU64::new(0),
             next_heartbeat: Mutex::new(Instant::now() + HEARTBEAT_INTERVAL),
@@ -98,7 +99,7 @@ impl Connections {
     /// One connection without batches, for a single call within a cluster.
     pub(super) fn single(operation: &str, channel: Channel) -> Self {
         let mut connections = Self::new(operation, channel, Vec::new());
-        connections.serves_batches = false.into();
+        connections.carries_batches = false;
         connections
     }
 
@@ -115,29 +116,15 @@ impl Connections {
         Some(Slot { client, _permit: permit })
     }
 
-    /// Whether the other agent supports batches. The first answer is remembered; after an error, the next call asks
-    /// again.
-    pub(super) async fn serves_batches(&self) -> Result<bool, Status> {
-        let ask = || async {
-            let serves = probe(self.client(), &self.operation).await?;
-            if !serves {
-                self.closed.cancel();
-            }
-            Ok(serves)
-        };
-        self.serves_batches.get_or_try_init(ask).await.copied()
-    }
-
     /// Opens the additional connections in the background, so that they are ready when the listing ends. Later calls do
     /// nothing.
-    pub(super) fn open_all(self: &Arc<Self>) {
+    pub(super) fn open_all(&self) {
         let further = std::mem::take(&mut *self.further.locked());
         if further.is_empty() {
             return;
         }
-        let connections = self.clone();
-        // Ask whether the other agent supports batches. If it does not, the attempts below are cancelled.
-        fluvial_runtime::spawn(async move { connections.serves_batches().await });
+        // An agent that dials this one opens the additional connections once it has been asked for a batch.
+        self.send_empty_batch(self.client());
         for channel in further {
             let opening = open(RelayServiceClient::new(channel), self.operation.clone(), self.open.clone());
             fluvial_runtime::spawn(self.closed.clone().run_until_cancelled_owned(opening));
@@ -159,6 +146,7 @@ impl Connections {
                 let pause = self.send_heartbeats().min(deadline);
                 if let Ok(response) = tokio::time::timeout_at(pause, &mut response).await {
                     self.responses.fetch_add(1, Ordering::Relaxed);
+                    self.has_connected.fetch_or(response.is_ok(), Ordering::Relaxed);
                     return response;
                 }
             }
@@ -176,15 +164,20 @@ impl Connections {
         let mut due = self.next_heartbeat.locked();
         if *due <= Instant::now() {
             *due = Instant::now() + HEARTBEAT_INTERVAL;
-            // Only an agent that supports batches gets heartbeats.
-            for client in self.open.clients().iter().filter(|_| self.serves_batches.get() == Some(&true)) {
-                let client = RelayServiceClient::clone(client);
-                let operation = self.operation.clone();
-                let heartbeat = async move { probe(client, &operation).await };
-                fluvial_runtime::spawn(self.closed.clone().run_until_cancelled_owned(heartbeat));
+            if self.carries_batches && self.has_connected.load(Ordering::Relaxed) {
+                for client in self.open.clients().iter() {
+                    self.send_empty_batch(RelayServiceClient::clone(client));
+                }
             }
         }
         *due
+    }
+
+    /// Requests an empty batch in the background, and ignores the result.
+    fn send_empty_batch(&self, client: RelayServiceClient) {
+        let operation = self.operation.clone();
+        let call = async move { probe(client, &operation).await };
+        fluvial_runtime::spawn(self.closed.clone().run_until_cancelled_owned(call));
     }
 
     pub(super) fn limit(&self, rate: Rate) {
@@ -226,16 +219,13 @@ fn no_answer(within: Duration) -> Status {
     Status::unavailable(format!("no answer within {within:?}"))
 }
 
-/// Requests an empty batch. Returns whether the other agent supports that call.
-async fn probe(mut client: RelayServiceClient, operation: &str) -> Result<bool, Status> {
+/// Requests an empty batch.
+async fn probe(mut client: RelayServiceClient, operation: &str) -> Result<(), Status> {
     let call = async {
         let request = v1::RelayBatchRequest { operation: operation.to_owned(), ..Default::default() };
         client.read_batch(request).await?.into_inner().trailers().await.map(drop)
     };
-    match tokio::time::timeout(PROBE_TIMEOUT, call).await.map_err(|_| no_answer(PROBE_TIMEOUT))? {
-        Err(status) if status.code() == Code::Unimplemented => Ok(false),
-        answer => answer.map(|()| true),
-    }
+    tokio::time::timeout(PROBE_TIMEOUT, call).await.map_err(|_| no_answer(PROBE_TIMEOUT))?
 }
 
 /// Probes a connection until it answers, and then adds it to the connections in use.
@@ -243,8 +233,7 @@ async fn open(client: RelayServiceClient, operation: String, open: Arc<Open>) {
     let mut backoff = Backoff::new(FIRST_PROBE_DELAY, MAX_PROBE_DELAY);
     loop {
         match probe(client.clone(), &operation).await {
-            Ok(true) => return open.add(client),
-            Ok(false) => return,
+            Ok(()) => return open.add(client),
             Err(status) => tracing::debug!(operation, %status, "cannot open a further connection of the relay"),
         }
         tokio::time::sleep(backoff.next_delay()).await;

@@ -1,7 +1,4 @@
 //! Names an exported directory, and how to list it, in the `operation` field of a relay call.
-//!
-//! The request is JSON in that field rather than new protobuf fields. An older exporter would ignore an unknown field
-//! and list everything, whereas it cannot mistake this JSON for a directory.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -18,7 +15,7 @@ use tonic::Status;
 pub(super) struct ExportRequest {
     /// The absolute path of a host directory, or `CLAIM/DIR`.
     pub path: String,
-    /// `None` in requests from older agents, which send only a path and cannot receive a list of unreadable files.
+    /// `None` in a request that is only a path, as for an engine's mount or a claim that receives a sync.
     pub selection: Option<Selection>,
     pub skip_unsupported: bool,
 }
@@ -28,7 +25,7 @@ impl ExportRequest {
         serde_json::json!(self).to_string()
     }
 
-    /// Parses a request. Text that is not a JSON object is a plain path, as older agents send it.
+    /// Parses a request. Text that is not a JSON object is a plain path.
     pub(super) fn decode(text: &str) -> Result<Self, Status> {
         if !text.starts_with('{') {
             return Ok(Self { path: text.to_owned(), ..Self::default() });

@@ -11,7 +11,6 @@ use fluvial_model::backends::{Capabilities, ContentTags};
 use fluvial_model::file_report::ReportedFile;
 use fluvial_model::manifest::{Digest, Entry, RelativePath};
 use fluvial_model::protocol::desired::DatasetKey;
-use fluvial_model::protocol::features::SOURCE_FILTERS;
 use fluvial_model::uri::Uri;
 use fluvial_operator::pods::machines::folder_rule;
 use fluvial_transfer::backend::owners::{Owners, Ownership};
@@ -98,37 +97,20 @@ impl ExportedBackend {
         Ok(Self { request: Some(ExportRequest { path: self.path.clone(), selection, skip_unsupported }), ..self })
     }
 
-    /// Encodes the request for this exporter, leaving out what an older one does not support. Fails if it is too old
-    /// for a filter or limit that is needed.
-    ///
-    /// The include and exclude patterns are sent only for listings, because the exporter compiles them for each call.
-    fn request_for(&self, exporter: &str, is_listing: bool) -> Result<String, TransferError> {
+    /// Encodes the request for the exporter. The include and exclude patterns are sent only for listings, because the
+    /// exporter compiles them for each call.
+    fn encoded_request(&self, is_listing: bool) -> String {
         let mut request = self.request.clone().unwrap_or_default();
-        let Some(selection) = &mut request.selection else { return Ok(self.path.clone()) };
-        // An older exporter refuses any request with `folder_access`. That is wanted only if the field limits the user
-        // to granted folders, which such an exporter would not enforce. So send it only then.
-        let is_limited = selection.folder_access.granted().is_some();
-        if !is_limited {
+        let Some(selection) = &mut request.selection else { return self.path.clone() };
+        // The exporter applies a user's rights only if they are limited to granted folders.
+        if selection.folder_access.granted().is_none() {
             selection.folder_access = Default::default();
-        }
-        if !self.sharing.keeps_links(exporter) {
-            // An older exporter would refuse these two fields, so clear them. It then reports the symbolic links that
-            // it skips.
-            selection.keeps_links = false;
-            selection.reports_losses = false;
-        }
-        if !self.sharing.filters(exporter) {
-            if selection.filter.is_empty() && selection.nested.is_empty() && !is_limited {
-                return Ok(self.path.clone());
-            }
-            let why = format!("its exporter {exporter} is too old: it lacks support for {SOURCE_FILTERS}; upgrade it");
-            return Err(TransferError::Unreachable { op: "reach", backend: self.name.clone(), why });
         }
         if !is_listing {
             selection.filter.include.clear();
             selection.filter.exclude.clear();
         }
-        Ok(request.encode())
+        request.encode()
     }
 
     /// Returns the name of the pod or node that now exports the files, and a relay to it.
@@ -152,7 +134,7 @@ impl ExportedBackend {
             backend: self.name.clone(),
             why: why_missing.to_owned(),
         })?;
-        let request = self.request_for(&exporter, is_listing)?;
+        let request = self.encoded_request(is_listing);
         let connections = Arc::new(Connections::single(&request, channel));
         Ok((exporter, RelayBackend::new(connections, self.name.clone(), 0).with_skip_log(self.skipped.clone())))
     }

@@ -21,14 +21,12 @@ const STRIDES: [usize; 3] = [1, 2, 4];
 /// floats, and take more space to encode than the bytes themselves.
 const SHORTEST_MATCH: u32 = 7;
 
-/// Splits data into frames, and compresses those that shrink. There is always at least one frame. `accepts_stride` says
-/// whether the receiver can decode frames whose bytes were regrouped.
-pub(super) fn encode(mut contents: Bytes, accepts_stride: bool) -> Vec<v1::RelayFrame> {
-    let strides = if accepts_stride { &STRIDES[..] } else { &STRIDES[..1] };
+/// Splits data into frames, and compresses those that shrink. There is always at least one frame.
+pub(super) fn encode(mut contents: Bytes) -> Vec<v1::RelayFrame> {
     let mut frames = Vec::new();
     while frames.is_empty() || !contents.is_empty() {
         let plain = contents.split_to(contents.len().min(FRAME));
-        let smaller = best_stride(&plain, strides).and_then(|stride| Some((stride, compress(&plain, stride)?)));
+        let smaller = best_stride(&plain).and_then(|stride| Some((stride, compress(&plain, stride)?)));
         frames.push(match smaller {
             Some((stride, data)) => v1::RelayFrame { data, zstd: true, stride: stride as u32, results: Vec::new() },
             None => v1::RelayFrame { data: plain, ..v1::RelayFrame::default() },
@@ -39,7 +37,7 @@ pub(super) fn encode(mut contents: Bytes, accepts_stride: bool) -> Vec<v1::Relay
 
 /// How many bytes a relay would send for these contents.
 pub(crate) fn encoded_size(contents: Bytes) -> u64 {
-    encode(contents, true).iter().map(|frame| frame.data.len() as u64).sum()
+    encode(contents).iter().map(|frame| frame.data.len() as u64).sum()
 }
 
 /// Returns the data of a frame, decompressed. `None` for a frame that is damaged or expands to more than a frame holds.
@@ -56,7 +54,7 @@ pub(super) fn decode(frame: v1::RelayFrame) -> Option<Bytes> {
 
 /// Returns the stride (the size of number by which bytes are grouped) at which a sample of the data compresses best, or
 /// `None` if it does not shrink. Data that is too short to sample gets stride 1.
-fn best_stride(data: &[u8], strides: &[usize]) -> Option<usize> {
+fn best_stride(data: &[u8]) -> Option<usize> {
     if data.len() <= SLICES * SLICE {
         return Some(1);
     }
@@ -65,7 +63,7 @@ fn best_stride(data: &[u8], strides: &[usize]) -> Option<usize> {
     let section_length = data.len() / SLICES / 4 * 4;
     let slices: Vec<&[u8]> = data.chunks_exact(section_length).map(|section| &section[..SLICE]).collect();
     let sample = slices.concat();
-    let sizes = strides.iter().filter_map(|stride| Some((compress(&sample, *stride)?.len(), *stride)));
+    let sizes = STRIDES.iter().filter_map(|stride| Some((compress(&sample, *stride)?.len(), *stride)));
     sizes.min().map(|(_, stride)| stride)
 }
 
@@ -118,9 +116,8 @@ mod tests {
     }
 
     /// Checks that the frames decode to the contents, and returns their share of the contents' size.
-    fn percent(contents: &[u8], accepts_stride: bool) -> usize {
-        let frames = encode(Bytes::copy_from_slice(contents), accepts_stride);
-        assert!(accepts_stride || frames.iter().all(|frame| frame.stride <= 1));
+    fn percent(contents: &[u8]) -> usize {
+        let frames = encode(Bytes::copy_from_slice(contents));
         let size: usize = frames.iter().map(|frame| frame.data.len()).sum();
         assert!(frames.into_iter().filter_map(decode).collect::<Vec<_>>().concat() == contents);
         size * 100 / contents.len()
@@ -130,10 +127,10 @@ mod tests {
     #[test]
     fn only_frames_that_shrink_are_compressed() {
         let contents = [random(FRAME), vec![b'a'; FRAME + 3]].concat();
-        let frames = encode(contents.clone().into(), true);
+        let frames = encode(contents.clone().into());
         assert_eq!(frames.iter().map(|frame| frame.zstd).collect::<Vec<_>>(), [false, true, false]);
-        assert_eq!(percent(&contents, true), 50);
-        assert_eq!(encode(Bytes::new(), true), [v1::RelayFrame::default()]);
+        assert_eq!(percent(&contents), 50);
+        assert_eq!(encode(Bytes::new()), [v1::RelayFrame::default()]);
     }
 
     #[test]
@@ -141,8 +138,9 @@ mod tests {
         for (width, most) in [(2, 70), (4, 86)] {
             let weights = weights(100_000, width);
             for contents in [&weights[..], &weights[1..], &weights[3..weights.len() - 2]] {
-                let grouped = percent(contents, true);
-                assert!(grouped <= most && grouped + 5 < percent(contents, false), "{width}: {grouped}");
+                let grouped = percent(contents);
+                let ungrouped = compress(contents, 1).map_or(100, |data| data.len() * 100 / contents.len());
+                assert!(grouped <= most && grouped + 5 < ungrouped, "{width}: {grouped}");
             }
         }
     }

@@ -31,7 +31,7 @@ type Key = (String, String);
 type Waiters = HashMap<Key, Vec<(Rank, oneshot::Sender<DuplexStream>)>>;
 
 /// The priority of a waiter for an incoming connection. An operation's first connection has priority: nothing works
-/// without it, and an older agent dials only one.
+/// without it, and the other agent may dial only one at first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Rank {
     Further,
@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_only_connection_of_an_older_agent_goes_to_the_first_channel() {
+    async fn a_lone_connection_goes_to_the_first_channel() {
         let awaited = ReverseConnections::default();
         let waiters = [Rank::Further, Rank::First, Rank::Further].map(|rank| awaited.next("a", "op", rank));
         let (got, _) = tokio::join!(futures::future::join_all(waiters), async { awaited.take("a", "op") });

@@ -277,8 +277,7 @@ impl RelayService for Relays {
     async fn list(&self, request: Request<v1::RelayListRequest>) -> Result<Response<Self::ListStream>, Status> {
         let message = request.get_ref();
         let source = self.source(&request, &message.operation, message.source)?;
-        let detail = if message.tags_only || message.prefer_tags { Detail::Tags } else { Detail::Full };
-        let with_skipped = message.with_skipped;
+        let detail = if message.tags_only { Detail::Tags } else { Detail::Full };
         // Discard the skipped files that an interrupted listing has left behind, since they may be out of date.
         source.backend.take_skipped();
         let (sender, receiver) = mpsc::channel(LISTING_QUEUE);
@@ -289,7 +288,7 @@ impl RelayService for Relays {
             let Some((source, mut receiver, listing)) = state else { return Ok(None) };
             let mut page = Vec::with_capacity(PAGE);
             let received_count = source.during(async { Ok(receiver.recv_many(&mut page, PAGE).await) }).await?;
-            let pages = futures::stream::iter(source.pages(page, with_skipped)?.into_iter().map(Ok::<_, Status>));
+            let pages = futures::stream::iter(source.pages(page).into_iter().map(Ok::<_, Status>));
             if received_count > 0 {
                 return Ok(Some((pages, Some((source, receiver, listing)))));
             }

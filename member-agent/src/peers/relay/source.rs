@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use fluvial_model::file_report::FileReason;
 use fluvial_model::manifest::RelativePath;
 use fluvial_proto::services::ResponseStream;
 use fluvial_proto::v1;
@@ -98,7 +97,7 @@ impl Source {
     /// Reads all ranges, and holds their memory until the connection has taken the last frame.
     pub(super) async fn read_batch(
         &self,
-        v1::RelayBatchRequest { ranges, accepts_stride, .. }: v1::RelayBatchRequest,
+        v1::RelayBatchRequest { ranges, .. }: v1::RelayBatchRequest,
     ) -> Result<ResponseStream<v1::RelayFrame>, Status> {
         let count = ranges.len();
         let bytes = ranges.iter().map(|range| range.length).fold(0, u64::saturating_add);
@@ -118,9 +117,8 @@ impl Source {
         let (results, contents): (Vec<_>, Vec<_>) = reads.map(|read| read.unwrap_or_else(failed_result)).unzip().await;
         // Concatenate the data of the ranges. A single range needs no copy.
         let contents = <[Bytes; 1]>::try_from(contents).map_or_else(|many| many.concat().into(), |[only]| only);
-        let mut frames = fluvial_runtime::spawn_blocking(move || frames::encode(contents, accepts_stride))
-            .await
-            .map_err(|_| shutting_down())?;
+        let mut frames =
+            fluvial_runtime::spawn_blocking(move || frames::encode(contents)).await.map_err(|_| shutting_down())?;
         // The first frame carries the results of all ranges.
         frames[0].results = results;
         Ok(Box::pin(stream::iter(frames).map(move |frame| {
@@ -158,25 +156,16 @@ impl Source {
     }
 
     /// Builds the pages of a listing: first for the files that were skipped since the last call, then for
-    /// `listed_entries`. `with_skipped` says whether the caller understands skipped files.
-    pub(super) fn pages(
-        &self,
-        listed_entries: Vec<Found>,
-        with_skipped: bool,
-    ) -> Result<Vec<v1::RelayEntries>, Status> {
+    /// `listed_entries`.
+    pub(super) fn pages(&self, listed_entries: Vec<Found>) -> Vec<v1::RelayEntries> {
         let skipped_files = self.backend.take_skipped();
-        // A caller that cannot receive skipped files would mistake an unreadable directory for an empty one, so fail
-        // the listing.
-        if !with_skipped && let Some(file) = skipped_files.iter().find(|file| file.reason == FileReason::Unreadable) {
-            return Err(Status::permission_denied(format!("{:?} cannot be read: {}", file.path, file.message)));
-        }
         let skipped_pages = skipped_files.chunks(SKIPPED_PAGE).map(|files| v1::RelayEntries {
             entries: Vec::new(),
             skipped: files.iter().map(skipped_to_wire).collect(),
         });
         let entries_page =
             v1::RelayEntries { entries: listed_entries.into_iter().map(to_wire).collect(), skipped: Vec::new() };
-        Ok(skipped_pages.chain([entries_page]).collect())
+        skipped_pages.chain([entries_page]).collect()
     }
 }
 

@@ -5,7 +5,6 @@ use std::io;
 use fluvial_model::causes::chain;
 use fluvial_model::file_report::{FileReason, ReportedFile};
 use fluvial_model::manifest::{Digest, Entry, File, RelativePath};
-use fluvial_model::old_messages;
 use fluvial_proto::v1;
 use fluvial_transfer::TransferError;
 use fluvial_transfer::backend::owners::Ownership;
@@ -138,7 +137,7 @@ pub(super) fn skipped_to_wire(file: &ReportedFile) -> v1::RelaySkipped {
     v1::RelaySkipped { path: file.path.clone(), reason: format!("{:?}", file.reason), message: file.message.clone() }
 }
 
-/// Decodes a skipped file. An unknown reason, from a later release, counts as unreadable.
+/// Decodes a skipped file. An unknown reason counts as unreadable.
 pub(super) fn skipped_from_wire(file: v1::RelaySkipped) -> ReportedFile {
     let reason = serde_json::from_value(file.reason.into()).unwrap_or(FileReason::Unreadable);
     ReportedFile { path: file.path, reason, message: file.message }
@@ -147,7 +146,7 @@ pub(super) fn skipped_from_wire(file: v1::RelaySkipped) -> ReportedFile {
 /// An error of the source that a gRPC code cannot express. It travels as JSON in the details of the status.
 #[derive(Serialize, Deserialize)]
 enum SourceError {
-    Denied,
+    Denied { cause: String },
     CredentialsRefused { code: String },
     Refused { code: String, advice: String },
     BadEntry { name: String, why: String },
@@ -164,7 +163,7 @@ pub(super) fn status(error: &TransferError) -> Status {
         TransferError::NotFound { .. } => return Status::not_found(message),
         TransferError::Changed { .. } => return Status::aborted(message),
         error if error.is_transient() => return Status::unavailable(message),
-        TransferError::Denied { .. } => (Code::PermissionDenied, SourceError::Denied),
+        TransferError::Denied { cause, .. } => (Code::PermissionDenied, SourceError::Denied { cause: cause.clone() }),
         TransferError::CredentialsRefused { code, .. } => {
             (Code::PermissionDenied, SourceError::CredentialsRefused { code: code.clone() })
         }
@@ -192,12 +191,7 @@ pub(super) fn status(error: &TransferError) -> Status {
 pub(super) fn error_of(op: &'static str, backend: String, path: String, status: &Status) -> TransferError {
     let message = status.message().to_owned();
     match serde_json::from_slice(status.details()) {
-        Ok(SourceError::Denied) => {
-            // Take the cause from the message's text; it is only shown to people. It is not sent in the details,
-            // because older agents could not parse details with an extra field.
-            let cause = message.strip_suffix(')').and_then(|text| text.rsplit_once(" is denied ("));
-            TransferError::Denied { op, backend, path, cause: cause.unwrap_or_default().1.to_owned() }
-        }
+        Ok(SourceError::Denied { cause }) => TransferError::Denied { op, backend, path, cause },
         Ok(SourceError::CredentialsRefused { code }) => TransferError::CredentialsRefused { op, backend, code },
         Ok(SourceError::Refused { code, advice }) => {
             TransferError::Refused { op, backend, path, code, advice: advice::from_text(&advice) }
@@ -212,14 +206,10 @@ pub(super) fn error_of(op: &'static str, backend: String, path: String, status: 
         }
         Ok(SourceError::NoSpace) => TransferError::NoSpace { op, backend, path },
         Ok(SourceError::ReadOnly) => TransferError::ReadOnly { op, backend, path },
-        // The status has no details that this release understands, so its code decides.
+        // The status has no details, so its code decides.
         Err(_) => match status.code() {
             Code::NotFound => TransferError::NotFound { op, backend, path },
             Code::Aborted => TransferError::Changed { backend, path },
-            // An older agent sends only the text of the source's error.
-            Code::PermissionDenied if old_messages::denies_file(&message, &path) => {
-                TransferError::Denied { op, backend, path, cause: String::new() }
-            }
             Code::PermissionDenied | Code::Unauthenticated => {
                 TransferError::CredentialsRefused { op, backend, code: message }
             }

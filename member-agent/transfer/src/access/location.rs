@@ -47,7 +47,7 @@ pub struct Selection {
     #[serde(rename = "is_home")]
     pub is_folder_copy: bool,
     /// Whether to list symbolic links that are absolute or lead out of the tree, even with the option
-    /// `skip_unsupported`. Older agents also need this flag to list them.
+    /// `skip_unsupported`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub keeps_links: bool,
     /// Whether listings of a folder report the hard links, ACLs and extended attributes that a copy loses.

@@ -17,9 +17,8 @@ pub trait Relay: Send + Sync {
     /// The bytes that have arrived from the other agent so far, for all sources of the operation together.
     fn wire_bytes(&self) -> u64;
 
-    /// Asks the other agent to cut a range into [`crate::hashing::chunks`]. Returns `None` if that agent's release is
-    /// too old.
-    async fn chunks(&self, request: &ChunkRequest) -> Result<Option<Chunks>, TransferError>;
+    /// Asks the other agent to cut a range into [`crate::hashing::chunks`].
+    async fn chunks(&self, request: &ChunkRequest) -> Result<Chunks, TransferError>;
 }
 
 /// A request to the other agent to cut a range of a file into chunks, and to return their hashes.

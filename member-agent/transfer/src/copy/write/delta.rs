@@ -115,10 +115,10 @@ impl Writer {
         let turn = self.deltas.clone().acquire_owned().await.map_err(|_| TransferError::Cancelled { op: "copy" })?;
         let _memory = self.pass.flow.memory(memory).await?;
 
-        // Chunk both versions concurrently. `Err(None)` means that the source's agent is too old or the old version is
-        // unreadable, which is no error: the whole file is transferred.
+        // Chunk both versions concurrently. `Err(None)` means that the old version is unreadable, which is no error:
+        // the whole file is transferred.
         let cut_new =
-            try_join_all(new_requests.iter().map(|request| async { relay.chunks(request).await?.ok_or(None) }));
+            try_join_all(new_requests.iter().map(|request| async { relay.chunks(request).await.map_err(Some) }));
         let cut_old = try_join_all(
             old_requests.iter().map(|request| async { read_chunks(&*old, request).await.map_err(|_| None) }),
         );
