@@ -1,12 +1,12 @@
 //! The database in which a hub or an agent keeps manifest blocks. All functions do blocking I/O.
 //!
-//! [`table`] has the SQL, [`files`] reads the layout of earlier releases, and [`salvage`] reads a damaged database.
+//! [`table`] has the SQL, [`files`] migrates the layout of earlier releases, and [`salvage`] reads a damaged database.
 //!
 //! Invariants: a block is returned only if it has the hash that was asked for, so damage can lose a block but never
 //! change one; a block is durable when [`BlockDatabase::put`] returns; nothing is created before the first write.
 
 mod batch;
-pub mod files;
+mod files;
 mod salvage;
 mod table;
 #[cfg(test)]
@@ -107,8 +107,7 @@ impl BlockDatabase {
 
     /// The block with this hash; `None` if it is missing or damaged.
     ///
-    /// Looks in the database, then in the files of an earlier release, then in a damaged database that is not salvaged
-    /// yet.
+    /// Looks in the database, and then in a damaged database that is not salvaged yet.
     pub fn get(&self, hash: &BlockHash) -> io::Result<Option<Stored>> {
         let find = || self.read(|connection| table::find(connection, hash));
         let found = find()?;
@@ -119,10 +118,9 @@ impl BlockDatabase {
             tracing::warn!(block = %hash, "a manifest block in {} is damaged", self.directory.join(FILE).display());
             self.damage.fetch_add(1, Ordering::Relaxed);
         }
-        match files::read(&self.directory, hash)? {
-            Some(data) => Ok(Some(Stored { data, used: clock::for_records() })),
-            None if let Some(block) = self.find_unsalvaged(hash) => Ok(Some(block)),
-            // The block may have been moved into the database meanwhile.
+        match self.find_unsalvaged(hash) {
+            Some(block) => Ok(Some(block)),
+            // The block may have been salvaged meanwhile.
             None => Ok(find()?.block),
         }
     }

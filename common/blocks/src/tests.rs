@@ -1,4 +1,4 @@
-//! Storing, removing, taking over and salvaging blocks.
+//! Storing, removing, migrating and salvaging blocks.
 
 use super::*;
 
@@ -49,10 +49,14 @@ fn blocks_count_for_their_first_owner_and_their_removal_frees_space() {
 }
 
 #[test]
-fn files_of_an_earlier_release_are_readable_before_during_and_after_their_takeover() {
+fn files_of_an_earlier_release_are_moved_into_the_database_despite_an_interruption() {
     let folder = tempfile::tempdir().unwrap();
     let all = blocks(600);
-    all.iter().for_each(|block| files::write(folder.path(), block).unwrap());
+    for block in &all {
+        let name = BlockHash::of(block).to_string();
+        fs::create_dir_all(folder.path().join(&name[..2])).unwrap();
+        fs::write(folder.path().join(&name[..2]).join(&name[2..]), block).unwrap();
+    }
     let damaged = BlockHash::of(&all[0]).to_string();
     fs::write(folder.path().join(&damaged[..2]).join(&damaged[2..]), "other").unwrap();
     fs::write(folder.path().join(&damaged[..2]).join(".0123"), "half").unwrap();
@@ -60,7 +64,6 @@ fn files_of_an_earlier_release_are_readable_before_during_and_after_their_takeov
     fs::create_dir(folder.path().join("scans")).unwrap();
     let database = BlockDatabase::open(folder.path(), Access::Shared).unwrap();
     let reader = BlockDatabase::open(folder.path(), Access::Reader).unwrap();
-    assert_eq!(present(&reader, &all), 599);
 
     let batches = std::cell::Cell::new(0);
     let interrupted = |blocks: &[Vec<u8>]| {
@@ -71,7 +74,7 @@ fn files_of_an_earlier_release_are_readable_before_during_and_after_their_takeov
         }
     };
     files::move_all(folder.path(), &interrupted).unwrap_err();
-    assert_eq!(present(&reader, &all), 599);
+    assert!((1..599).contains(&present(&reader, &all)));
 
     assert!(database.move_files().unwrap() > 0);
     assert_eq!(present(&reader, &all), 599);

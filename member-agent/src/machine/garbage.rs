@@ -13,10 +13,7 @@ use fluvial_transfer::{Journal, TransferError};
 use crate::machine::mounts::Mounts;
 use crate::state::stores::Stores;
 
-/// How long to wait after startup for mount processes to reconnect and report their Fluvial release and the dataset
-/// versions that they use.
-const RECONNECT: Duration = Duration::from_secs(20);
-/// The pause before each collection.
+/// The pause before each collection. During the first, mount processes reconnect and report the versions that they use.
 const PAUSE: Duration = Duration::from_mins(10);
 /// Once incremental updates of manifests have written this many blocks, the superseded ones are collected without
 /// waiting for the daily collection.
@@ -29,15 +26,11 @@ const GRACE: Duration = Duration::from_hours(7 * 24);
 /// superseded, if there are many. Runs until the agent shuts down.
 pub(crate) async fn run(stores: Stores, journal: Journal, mounts: Mounts) {
     let mut next_full_pass = Instant::now();
-    tokio::time::sleep(RECONNECT).await;
     loop {
-        if !mounts.need_block_files() {
-            let blocks = stores.blocks.clone();
-            // Move the block files of an earlier release into the database. A failure is only logged, because the files
-            // stay readable and the next round tries again.
-            if let Ok(Err(error)) = fluvial_runtime::spawn_blocking(move || blocks.take_over()).await {
-                tracing::warn!(error = chain(&error), "cannot move manifest blocks into the database");
-            }
+        let blocks = stores.blocks.clone();
+        // A failure is only logged, because the blocks stay readable and the next round tries again.
+        if let Ok(Err(error)) = fluvial_runtime::spawn_blocking(move || blocks.finish_repair()).await {
+            tracing::warn!(error = chain(&error), "cannot repair the database of manifest blocks");
         }
         tokio::time::sleep(PAUSE).await;
         let is_full_pass = next_full_pass <= Instant::now();

@@ -119,20 +119,15 @@ impl BlockStore {
         Some(block.data.into())
     }
 
-    /// Moves the blocks that an earlier release has left in files into the database. Returns their number.
-    pub fn take_over(&self) -> Result<usize, TransferError> {
-        self.database.finish_repair().map_err(|source| failed("repair blocks", self.directory(), source))?;
+    /// Moves the blocks that an earlier release has left in files into the database. Returns their number. A file is
+    /// deleted only when its block is durable, so the next call continues an interrupted one.
+    pub fn move_files(&self) -> Result<usize, TransferError> {
         self.database.move_files().map_err(|source| failed("move blocks", self.directory(), source))
     }
 
-    /// Writes the blocks of these versions as files too, for a mount process of an earlier release.
-    pub fn write_files(&self, roots: &[Root]) -> Result<(), TransferError> {
-        let blocks = visit(roots, self.getter()).blocks;
-        let written = blocks
-            .iter()
-            .filter_map(self.getter())
-            .try_for_each(|block| fluvial_blocks::files::write(self.directory(), &block));
-        written.map_err(|source| failed("write block", self.directory(), source))
+    /// Finishes a repair of the database that was interrupted or lacked room.
+    pub fn finish_repair(&self) -> Result<(), TransferError> {
+        self.database.finish_repair().map_err(|source| failed("repair blocks", self.directory(), source))
     }
 
     fn recent(&self) -> MutexGuard<'_, Recent> {
@@ -307,20 +302,6 @@ mod tests {
     use fluvial_base::manifest::{Entry, File, RelativePath, TreeBuilder, walk};
 
     use super::*;
-
-    #[test]
-    fn a_process_of_an_earlier_release_gets_files_until_they_are_taken_over() {
-        let directory = tempfile::tempdir().unwrap();
-        let store = BlockStore::open(directory.path()).unwrap();
-        let root = TreeBuilder::new(|_, bytes: Vec<u8>| store.put(&bytes).map(drop)).finish().unwrap().root;
-        let name = root.block().to_string();
-        let file = directory.path().join(&name[..2]).join(&name[2..]);
-        assert!(!file.exists());
-        BlockStore::open_for_reading(directory.path()).unwrap().write_files(&[root]).unwrap();
-        assert_eq!(store.get(&root.block()).unwrap().unwrap(), fs::read(&file).unwrap());
-        assert_eq!(store.take_over().unwrap(), 1);
-        assert!(!file.exists() && store.has(&root.block()));
-    }
 
     #[test]
     fn the_blocks_of_a_patch_go_soon_after_the_next_unless_somebody_uses_them() {
