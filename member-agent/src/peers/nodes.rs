@@ -313,9 +313,9 @@ impl Nodes {
                 // What a frozen node has cached is unknown, so the cache is not ready.
                 if let Some(problem) = self.needs_upgrade(|_| true) {
                     merged.problem.get_or_insert(problem);
-                    merged.phase = merged.phase.min(CachePhase::Filling);
-                    for version in &mut merged.versions {
-                        version.phase = version.phase.min(CachePhase::Filling);
+                    let versions = merged.versions.iter_mut().map(|version| &mut version.phase);
+                    for phase in versions.chain([&mut merged.phase]).filter(|phase| **phase == CachePhase::Ready) {
+                        *phase = CachePhase::Filling;
                     }
                 }
                 Report::Cache(merged)
