@@ -238,13 +238,17 @@ mod tests {
         let hub = Hub::new();
         let root = hub.upload(&[1, 2]);
         hub.set_age(GRACE_PERIOD + HOUR);
-        // Reading a directory in the place of a block's file fails.
+        // A directory in the place of the database cannot be read.
         let unreadable = BlockHash::of(b"unreadable");
-        let name = unreadable.to_string();
-        std::fs::create_dir_all(hub.local.database.directory().join(&name[..2]).join(&name[2..])).unwrap();
+        let [file, aside] = [fluvial_blocks::FILE, "aside"].map(|name| hub.local.database.directory().join(name));
+        std::fs::rename(&file, &aside).unwrap();
+        std::fs::create_dir(&file).unwrap();
+        walk(&hub.local, vec![unreadable], |_| true).unwrap_err();
         let now = SystemTime::now();
         sweep(&hub.local, Roots { stored: vec![unreadable], dropped: HashMap::new(), now, grace_period: GRACE_PERIOD })
             .unwrap_err();
+        std::fs::remove_dir(&file).unwrap();
+        std::fs::rename(&aside, &file).unwrap();
         hub.assert_has_exactly(&[root]);
     }
 
