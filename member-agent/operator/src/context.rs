@@ -8,6 +8,7 @@ use std::time::Duration;
 use fluvial_model::kinds::{Dataset, OperationKind};
 use fluvial_model::protocol::report::Problem;
 use fluvial_model::registration::DatasetRegistration;
+use fluvial_model::resource::Resource as _;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use kube::api::{Api, ApiResource, DeleteParams, DynamicObject, PatchParams};
@@ -93,7 +94,7 @@ pub(crate) struct Context {
 
 /// Converts a cluster object into the model's Dataset.
 pub(crate) fn read(object: &DynamicObject) -> Result<Dataset, Error> {
-    let (mut dataset, _) = fluvial_model::tolerant::object::<Dataset>(&serde_json::to_value(object)?)?;
+    let mut dataset = Dataset::from_value(&serde_json::to_value(object)?)?;
     // A status that is exactly the CRD's default means that no status has been written. The comparison is exact because
     // Fluid's controllers may have added their fields to the default.
     if object.data["status"] == serde_json::json!({ "observedGeneration": fluvial_model::readiness::UNOBSERVED }) {

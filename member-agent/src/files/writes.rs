@@ -70,7 +70,7 @@ impl Writes {
     /// JSON, which is empty for a call that changes something.
     async fn carry_out(&self, SourceCall { request, secrets, data }: SourceCall) -> Result<Bytes, Problem> {
         let request: Request = serde_json::from_slice(&request)
-            .map_err(|error| problem(Reason::Unsupported, format!("this agent does not know the call: {error}")))?;
+            .map_err(|error| problem(Reason::Unsupported, format!("the call cannot be read: {error}")))?;
         let path = locate::path(&request.path).map_err(failed)?;
         // The target is opened only by the calls that await it. The later chunks of an upload do not need it.
         let target = Box::pin(self.open(&request, Secrets(secrets.into_iter().collect())));

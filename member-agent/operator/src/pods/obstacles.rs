@@ -67,7 +67,7 @@ pub(crate) async fn pod_obstacle(client: &Client, pod: &Pod) -> Result<Option<Ob
 }
 
 /// The newest warning event about the object with this uid. `None` if there is none, or if the agent is not permitted
-/// to list events, as with the role of an earlier release.
+/// to list events, because the role that the cluster has stored lacks that permission.
 pub(crate) async fn last_warning(client: &Client, namespace: &str, uid: &str) -> Result<Option<Obstacle>, Error> {
     let about = ListParams::default().fields(&format!("involvedObject.uid={uid},type=Warning"));
     let events = match Api::<Event>::namespaced(client.clone(), namespace).list(&about).await {

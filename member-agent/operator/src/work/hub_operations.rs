@@ -12,7 +12,6 @@ use fluvial_model::kinds::{Dataset, EventKind, EventRule, OperationKind, Operati
 use fluvial_model::operations::dependency;
 use fluvial_model::reason::Reason;
 use fluvial_model::registration::operation::{self, HubOperation, OperationRegistration};
-use fluvial_model::tolerant;
 use futures::StreamExt as _;
 use jiff::Timestamp;
 use kube::ResourceExt as _;
@@ -62,17 +61,11 @@ fn registration<O: HubOperation>(
     Ok(OperationRegistration::new(&on_hub, &dataset)?)
 }
 
-/// The operation with the hub's `status`. The cluster's CRD would refuse an unknown state from a newer hub, so such a
-/// state is put into the message.
+/// The operation with the hub's `status`.
 fn with_status<O: HubOperation>(operation: &O, status: Value) -> Result<O, Error> {
     let mut object = operation.to_value()?;
     object["status"] = status;
-    let (mut next, unknown) = tolerant::object::<O>(&object)?;
-    if let Some(unknown) = unknown.first() {
-        let message = &mut next.operation_status_mut().message;
-        *message = format!("on the hub, {unknown} (upgrade the agent): {message}");
-    }
-    Ok(next)
+    Ok(O::from_value(&object)?)
 }
 
 impl Context {
@@ -129,7 +122,7 @@ impl Context {
 
     /// Passes an operation that was created in the cluster on to the hub, and copies the hub's status back to it.
     async fn operate<O: HubOperation>(&self, object: &DynamicObject) -> Result<Action, Error> {
-        let (operation, _) = tolerant::object::<O>(&serde_json::to_value(object)?)?;
+        let operation = O::from_value(&serde_json::to_value(object)?)?;
         let meta = operation.meta();
         if meta.deletion_timestamp.is_some() {
             return Ok(Action::await_change());

@@ -79,6 +79,6 @@ impl Context {
 /// cannot be decoded.
 fn predecessor<O: Operation>(informer: &Informer<DynamicObject>, namespace: &str, name: &str) -> Option<Predecessor> {
     let object = informer.get(&reference(&resource(&O::INFO), namespace, name))?;
-    let (operation, _) = fluvial_model::tolerant::object::<O>(&serde_json::to_value(&*object).ok()?).ok()?;
+    let operation = O::from_value(&serde_json::to_value(&*object).ok()?).ok()?;
     Some(Predecessor::of(&operation))
 }

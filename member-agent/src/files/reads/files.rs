@@ -184,10 +184,8 @@ impl Files {
     ) -> Result<Arc<View>, ReadError> {
         let version: DatasetVersion = parse("version", version)?;
         let mut places = vec![self.place(parse("sources", sources)?, version.clone())];
-        // Fallbacks that cannot be parsed are ignored: an older hub sends none, and a newer one may name a kind of
-        // store that this agent does not know.
-        for Fallback { sources, is_copy, .. } in serde_json::from_slice::<Vec<Fallback>>(fallbacks).unwrap_or_default()
-        {
+        let fallbacks: Vec<Fallback> = if fallbacks.is_empty() { Vec::new() } else { parse("fallbacks", fallbacks)? };
+        for Fallback { sources, is_copy, .. } in fallbacks {
             places.push(self.place(sources, DatasetVersion { check_mtime: !is_copy, ..version.clone() }));
         }
         Ok(Arc::new(View {

@@ -170,7 +170,7 @@ fn desired_object(work: &ProcessWork) -> serde_json::Value {
     if work.cancel {
         spec["cancel"] = json!(true);
     }
-    // Add the main dataset, because a hub of an earlier release does not list it in `datasets`.
+    // Add the main dataset, because a stored assignment may not list it in `datasets`.
     let mut datasets = work.datasets.clone();
     datasets.insert(work.dataset.name.clone(), work.dataset.uid.clone());
     json!({
