@@ -10,6 +10,7 @@ pub(crate) mod mount_points;
 pub(crate) mod mount_small_files;
 pub(crate) mod mount_suites;
 pub(crate) mod mount_training;
+pub(crate) mod mount_upgrades;
 pub(crate) mod mount_writes;
 pub(crate) mod mounts;
 pub(crate) mod nodes;

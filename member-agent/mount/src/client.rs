@@ -75,10 +75,6 @@ pub struct Client {
     link: watch::Sender<Option<Link>>,
     /// Set once the process has stopped connecting to the agent.
     abandoned: AtomicBool,
-    /// Whether the connected agent supports [`FromMount::Locate`].
-    locates: AtomicBool,
-    /// Whether the connected agent supports [`FromMount::OpenObject`].
-    opens_objects: AtomicBool,
     pending: Mutex<HashMap<u64, oneshot::Sender<Answer>>>,
     requests: AtomicU64,
     links: AtomicU64,
@@ -94,8 +90,6 @@ impl Client {
             versions,
             link: watch::Sender::new(None),
             abandoned: AtomicBool::new(false),
-            locates: AtomicBool::new(false),
-            opens_objects: AtomicBool::new(false),
             pending: Mutex::default(),
             requests: AtomicU64::new(1),
             links: AtomicU64::new(1),
@@ -111,12 +105,6 @@ impl Client {
         self.link.send_replace(Some(link.clone()));
         let client = self.clone();
         self.runtime.spawn(async move { client.repin_complete(&link).await });
-    }
-
-    /// Records which requests the agent supports, as its welcome message says. The settings last for one connection.
-    pub fn set_features(&self, locates: bool, opens_objects: bool) {
-        self.locates.store(locates, Ordering::SeqCst);
-        self.opens_objects.store(opens_objects, Ordering::SeqCst);
     }
 
     fn complete(&self) -> MutexGuard<'_, BTreeMap<u64, Weak<Complete>>> {
@@ -153,7 +141,6 @@ impl Client {
 
     /// Drops the connection. Pending requests retry on the next one.
     pub fn disconnected(&self) {
-        self.set_features(false, false);
         self.link.send_replace(None);
         self.pending().clear();
     }
@@ -544,14 +531,10 @@ impl Files for RemoteFiles {
         Box::new(complete)
     }
 
-    /// Asks the agent where files are cached. Returns an empty list if it is disconnected, too old for this request,
-    /// too slow, or fails.
+    /// Asks the agent where files are cached. Returns an empty list if it is disconnected, too slow, or fails.
     async fn locate(&self, root: Root, paths: Vec<RelativePath>, opened: bool) -> Vec<Option<CachedFile>> {
         let link = self.0.link.borrow().clone();
         let Some(link) = link else { return Vec::new() };
-        if !self.0.locates.load(Ordering::SeqCst) {
-            return Vec::new();
-        }
         let answer = self.0.ask(&link, |request| FromMount::Locate { request, root, paths, opened });
         match tokio::time::timeout(LOCATE_TIMEOUT, answer).await {
             Ok(Ok(Some(Answer::Located(files)))) => files,

@@ -77,9 +77,19 @@ impl Device {
         Ok(Self { file, init, fresh: true })
     }
 
-    /// Takes over the device of a mount that another process served.
-    pub fn inherit(file: OwnedFd, init: Vec<u8>) -> Self {
-        Self { file: file.into(), init, fresh: false }
+    /// Takes over the device of a mount that another process served, with the requests that it left unanswered.
+    ///
+    /// # Errors
+    /// If the kernel can neither resend nor end those requests.
+    pub fn inherit(file: OwnedFd, init: Vec<u8>) -> io::Result<Self> {
+        let inherited = Self { file: file.into(), init, fresh: false };
+        let Err(error) = inherited.resend() else { return Ok(inherited) };
+        tracing::warn!(%error, "the kernel cannot resend the previous process's requests, so they fail");
+        // Their callers would wait for ever. The kernel ends them when the descriptor that they were read from is
+        // closed, which happens as soon as the agent has been given this new one.
+        let file = OpenOptions::new().read(true).write(true).open(DEVICE)?;
+        raw::join_connection(&file, &inherited.file)?;
+        Ok(Self { file, ..inherited })
     }
 
     /// Completes the INIT handshake, and returns a session that serves `fs`.
@@ -103,15 +113,11 @@ impl Device {
             nix::unistd::write(&self.file, &answer[..length])?;
         }
         raw::replace_fd(&self.file, session.as_fd().as_raw_fd())?;
-        if !self.fresh {
-            self.resend();
-        }
         Ok(session)
     }
 
-    /// Asks the kernel to resend requests that the previous process left unanswered. Needs Linux 6.9; older kernels
-    /// fail them at unmount.
-    fn resend(&self) {
+    /// Asks the kernel to resend requests that the previous process left unanswered. Needs Linux 6.9.
+    fn resend(&self) -> io::Result<()> {
         const HEADER_BYTES: u32 = 16;
         const NOTIFY_RESEND: i32 = 7;
         // A notification is a bare reply header: its length, the notification's code in the error field, and request id
@@ -120,9 +126,8 @@ impl Device {
         message.extend(HEADER_BYTES.to_ne_bytes());
         message.extend(NOTIFY_RESEND.to_ne_bytes());
         message.extend(0_u64.to_ne_bytes());
-        if let Err(error) = nix::unistd::write(&self.file, &message) {
-            tracing::warn!(%error, "the kernel cannot resend the previous process's requests");
-        }
+        nix::unistd::write(&self.file, &message)?;
+        Ok(())
     }
 }
 

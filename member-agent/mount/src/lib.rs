@@ -26,7 +26,7 @@
 //! | [`client`] | mount | asks the agent for contents |
 //! | [`wire`] | both | the messages between the two, with attached file descriptors |
 //! | [`usage`] | both | counts reads, and hands the counts to the agent |
-//! | [`serve`] | agent | answers from the engine |
+//! | [`serve`] | agent | answers from the engine; replaces a process that has another protocol number |
 //! | [`mod@write`] | mount | writable mounts: the live sources instead of a version |
 //!
 //! Invariants: a file that is open keeps its version; kernel passthrough is used for complete, verified files only; no

@@ -11,6 +11,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use fluvial_base::causes::chain;
+use fluvial_base::compatibility::{self, PROTOCOL};
 use fluvial_transfer::BlockStore;
 use fuser::{Filesystem, Notifier};
 use futures::FutureExt as _;
@@ -76,6 +77,9 @@ pub enum ProcessError {
     /// The agent did not send the expected welcome.
     #[error("the agent did not specify what to mount")]
     NoWelcome,
+    /// The agent has another protocol number.
+    #[error("{0}")]
+    Protocol(String),
     /// The manifest blocks cannot be read.
     #[error("open blocks")]
     Blocks(#[source] fluvial_transfer::TransferError),
@@ -105,7 +109,7 @@ struct Process {
     unmounted: bool,
     /// Whether the agent of the latest connection knows the mount.
     is_assigned: bool,
-    spool: Option<Arc<Spool>>,
+    spool: Arc<Spool>,
     has_placeholder: bool,
     /// Whether the mount is a volume of pods. The kubelet does not request a volume again while pods use it, so the
     /// mount must survive any outage of the agent.
@@ -178,9 +182,9 @@ pub fn run(socket: PathBuf, mount: String) -> BoxFuture<'static, Result<(), Proc
         let connected = connect(&socket, &mount, is_serving, known_versions).await;
         let connection =
             connected.map_err(|source| ProcessError::Agent { socket: socket.display().to_string(), source })?;
-        let welcome = wire::receive(&connection).await.ok().flatten().ok_or(ProcessError::NoWelcome)?;
-        let Received { message, file } = welcome;
+        let Received { message, file } = receive_welcome(&connection).await?;
         let FromAgent::Welcome {
+            protocol: _,
             directory,
             source,
             blocks,
@@ -190,8 +194,6 @@ pub fn run(socket: PathBuf, mount: String) -> BoxFuture<'static, Result<(), Proc
             for_all,
             has_placeholder,
             consumer,
-            locates,
-            opens_objects,
             volume,
             only_for,
         } = message
@@ -207,7 +209,6 @@ pub fn run(socket: PathBuf, mount: String) -> BoxFuture<'static, Result<(), Proc
             versions.add(version.number, Arc::new(Tree::new(version.shown, nodes.clone())));
         }
         let client = Arc::new(Client::new(tokio::runtime::Handle::current(), versions.clone()));
-        client.set_features(locates, opens_objects);
         let access = match targets {
             None => Access::Read,
             Some(_) if for_all => Access::WriteForAll,
@@ -241,7 +242,7 @@ pub fn run(socket: PathBuf, mount: String) -> BoxFuture<'static, Result<(), Proc
         }
         // The mount's device number later tells this mount from others at the same directory.
         let mount_entry = device::mounted_at(&directory).ok().flatten().filter(|line| line.fs_type == device::FS_TYPE);
-        let spool = consumer.map(|consumer| Arc::new(Spool::new(data_dir, *consumer, served.usage().clone())));
+        let spool = Arc::new(Spool::new(data_dir, *consumer, served.usage().clone()));
         let process = Process {
             socket_path: socket,
             mount,
@@ -267,6 +268,18 @@ pub fn run(socket: PathBuf, mount: String) -> BoxFuture<'static, Result<(), Proc
         outcome
     }
     .boxed()
+}
+
+/// Receives the agent's first message, and checks its protocol number before it reads the rest.
+async fn receive_welcome(connection: &UnixSeqpacket) -> Result<Received<FromAgent>, ProcessError> {
+    let received = wire::receive::<serde_json::Value>(connection).await;
+    let Received { message, file } = received.ok().flatten().ok_or(ProcessError::NoWelcome)?;
+    let welcome = message.get("Welcome").ok_or(ProcessError::NoWelcome)?;
+    let protocol = welcome["protocol"].as_u64().and_then(|number| u32::try_from(number).ok()).unwrap_or_default();
+    if let Some(mismatch) = compatibility::mismatch("the mount process", "the agent", protocol) {
+        return Err(ProcessError::Protocol(mismatch));
+    }
+    Ok(Received { message: serde_json::from_value(message).map_err(|_| ProcessError::NoWelcome)?, file })
 }
 
 /// Reports a startup failure to the agent. Best effort, since the exit status shows it too.
@@ -387,7 +400,7 @@ fn begin_session<F: Filesystem>(
 ) -> io::Result<(Device, fuser::Session<F>, Served)> {
     let fresh = inherited.is_none();
     let device = match inherited {
-        Some(InheritedDevice { file, init }) => Device::inherit(file, init),
+        Some(InheritedDevice { file, init }) => Device::inherit(file, init)?,
         None => {
             // Create the placeholder only just before mounting. Scripts that wait for the directory to appear in the
             // mount table would mistake the placeholder for the real mount.
@@ -423,7 +436,7 @@ async fn connect(
                 let mount = mount.to_owned();
                 let pid = std::process::id();
                 let hello =
-                    FromMount::Hello { mount, pid, serving, versions: wire::newest(versions), reads_database: true };
+                    FromMount::Hello { mount, pid, serving, versions: wire::newest(versions), protocol: PROTOCOL };
                 wire::send(&connection, &hello, None::<&File>).await?;
                 return Ok(Arc::new(connection));
             }
@@ -441,6 +454,7 @@ impl Process {
         mut session_end: oneshot::Receiver<io::Result<()>>,
         mount_lock: MountLock,
     ) -> Result<(), ProcessError> {
+        self.client.connected(first_connection.clone());
         let mut connection = Some(first_connection);
         let mut disconnected_at = Instant::now();
         let mut tasks = JoinSet::new();
@@ -450,13 +464,10 @@ impl Process {
             // Report a write at startup, in case the previous process had unreported writes.
             Served::WriteTargets(_, write_notifier, _) => tasks.spawn(forward_writes(write_notifier, writes.clone())),
         };
-        if let Some(spool) = &self.spool {
-            tasks.spawn(spool_usage(self.served.clone(), spool.clone()));
-        }
+        tasks.spawn(spool_usage(self.served.clone(), self.spool.clone()));
         loop {
             if let Some(socket) = connection.take() {
                 self.announce(&socket).await;
-                self.client.connected(socket.clone());
                 let confirm = confirm_holds(self.served.clone(), &socket);
                 tokio::select! {
                     session_result = &mut session_end => return self.finish(Some(&socket), session_result).await,
@@ -510,12 +521,12 @@ impl Process {
     }
 
     /// Handles the agent's messages until the connection breaks.
-    async fn listen(&mut self, socket: &UnixSeqpacket) {
+    async fn listen(&mut self, socket: &Arc<UnixSeqpacket>) {
         let mut pending = PendingWriteTargets::default();
         let mut specs_to_retry: Option<Vec<WriteTargetSpec>> = None;
         loop {
             let received = tokio::select! {
-                received = wire::receive::<FromAgent>(socket) => received,
+                received = wire::receive_known::<FromAgent>(socket) => received,
                 () = tokio::time::sleep(REOPEN_INTERVAL), if specs_to_retry.is_some() => {
                     specs_to_retry = self.switch_write_targets(specs_to_retry.unwrap_or_default()).await;
                     continue;
@@ -531,8 +542,8 @@ impl Process {
             };
             match self.client.answered(received) {
                 Some(FromAgent::Version(version)) => self.show_version(version),
-                Some(FromAgent::Welcome { versions, targets, locates, opens_objects, .. }) => {
-                    self.client.set_features(locates, opens_objects);
+                Some(FromAgent::Welcome { protocol: PROTOCOL, versions, targets, .. }) => {
+                    self.client.connected(socket.clone());
                     self.is_assigned = true;
                     versions.into_iter().for_each(|version| self.show_version(version));
                     pending = PendingWriteTargets { count: targets.map_or(0, |(_, count)| count), specs: Vec::new() };
@@ -596,9 +607,8 @@ impl Process {
     }
 
     async fn flush_usage(&self) {
-        if let Some(spool) = self.spool.clone() {
-            let _ = fluvial_runtime::spawn_blocking(move || spool.write()).await;
-        }
+        let spool = self.spool.clone();
+        let _ = fluvial_runtime::spawn_blocking(move || spool.write()).await;
     }
 
     /// Lazily unmounts this process's own mount, but never another mount at the same directory.

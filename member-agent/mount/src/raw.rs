@@ -31,6 +31,16 @@ pub(crate) fn with_registered(reply: ReplyOpen, number: u32, answer: impl FnOnce
     backing.into_raw();
 }
 
+nix::ioctl_read!(device_clone, 229, 0, u32);
+
+/// Makes a newly opened FUSE device serve the same mount as `mounted` (`FUSE_DEV_IOC_CLONE` in linux/fuse.h).
+pub(crate) fn join_connection(new: &File, mounted: &File) -> io::Result<()> {
+    let mut number = mounted.as_raw_fd().cast_unsigned();
+    // SAFETY: the ioctl only reads `number`, which outlives the call. The kernel validates the descriptor.
+    unsafe { device_clone(new.as_raw_fd(), &raw mut number) }?;
+    Ok(())
+}
+
 nix::ioctl_write_ptr!(backing_close, 229, 2, u32);
 
 /// Unregisters a passthrough backing file (`FUSE_DEV_IOC_BACKING_CLOSE` in linux/fuse.h). Does nothing if the file is
@@ -93,21 +103,31 @@ pub(crate) struct CachedInode {
 
 /// Like `stat`, without asking the file system, which may have no process to answer.
 pub(crate) fn cached_inode(path: &Path) -> io::Result<CachedInode> {
-    let path = CString::new(path.as_os_str().as_bytes())?;
-    let flags = libc::AT_STATX_DONT_SYNC | libc::AT_SYMLINK_NOFOLLOW;
-    let wanted_fields = libc::STATX_INO | libc::STATX_TYPE;
-    // SAFETY: the struct consists of integers, so zeros are valid. The call reads `path` and writes `status`, which
-    // outlive it.
-    let status = unsafe {
-        let mut status: libc::statx = std::mem::zeroed();
-        Errno::result(libc::statx(libc::AT_FDCWD, path.as_ptr(), flags, wanted_fields, &raw mut status))?;
-        status
-    };
+    let status = cached_status(path, libc::AT_SYMLINK_NOFOLLOW, libc::STATX_INO | libc::STATX_TYPE)?;
     Ok(CachedInode {
         device: format!("{}:{}", status.stx_dev_major, status.stx_dev_minor),
         number: status.stx_ino,
         is_directory: u32::from(status.stx_mode) & libc::S_IFMT == libc::S_IFDIR,
     })
+}
+
+/// The `MAJOR:MINOR` of the file system that a path leads to, without asking that file system.
+pub(crate) fn device_of(path: &Path) -> io::Result<String> {
+    // If no field is asked for, FUSE tells the device even to a user whom the mount does not let in.
+    let status = cached_status(path, 0, 0)?;
+    Ok(format!("{}:{}", status.stx_dev_major, status.stx_dev_minor))
+}
+
+fn cached_status(path: &Path, flags: libc::c_int, wanted_fields: libc::c_uint) -> io::Result<libc::statx> {
+    let path = CString::new(path.as_os_str().as_bytes())?;
+    let flags = flags | libc::AT_STATX_DONT_SYNC;
+    // SAFETY: the struct consists of integers, so zeros are valid. The call reads `path` and writes `status`, which
+    // outlive it.
+    unsafe {
+        let mut status: libc::statx = std::mem::zeroed();
+        Errno::result(libc::statx(libc::AT_FDCWD, path.as_ptr(), flags, wanted_fields, &raw mut status))?;
+        Ok(status)
+    }
 }
 
 /// Limits malloc to one arena per CPU instead of eight. Call before spawning threads.

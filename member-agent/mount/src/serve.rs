@@ -5,6 +5,7 @@
 
 mod failed_reads;
 mod failures;
+mod replace;
 
 use std::any::Any;
 use std::collections::HashMap;
@@ -17,12 +18,12 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use fluvial_base::cache::FailedRead;
 use fluvial_base::causes::chain;
+use fluvial_base::compatibility::{self, PROTOCOL};
 use fluvial_base::manifest::{RelativePath, Root};
 use fluvial_base::owner::Owner;
 use fluvial_base::poison::Locked as _;
 use fluvial_base::usage::Consumer;
 use fluvial_engine::{Contents, Engine, EngineError, OpenFile};
-use fluvial_transfer::BlockStore;
 use fluvial_transfer::records::table_formats::metadata::is_hint;
 use futures::FutureExt as _;
 use futures::StreamExt as _;
@@ -78,7 +79,7 @@ pub struct Slot {
     /// Whether the mount has a [placeholder](crate::placeholder) beneath it.
     pub has_placeholder: bool,
     only_for: Option<Owner>,
-    consumer: Option<Box<Consumer>>,
+    consumer: Consumer,
     volume: Option<PodVolume>,
     /// The versions served so far; the last is current. Empty for a writable mount.
     versions: watch::Sender<Vec<NumberedVersion>>,
@@ -109,6 +110,8 @@ struct TakeoverState {
     table: Option<OwnedFd>,
     /// The FUSE device and its INIT request.
     device: Option<(OwnedFd, Vec<u8>)>,
+    /// The number of the version that a replaced process showed. It was not told of later ones.
+    last_shown: Option<u32>,
 }
 
 /// A mount's status.
@@ -118,8 +121,8 @@ pub struct SlotState {
     pub process: Option<u32>,
     /// Whether FUSE requests are being served.
     pub serving: bool,
-    /// Whether the process is of an earlier release, and reads manifest blocks from files.
-    pub reads_block_files: bool,
+    /// Why a process with another protocol number has not been replaced yet. Empty otherwise.
+    pub awaits_replacement: String,
     /// How complete files are read.
     pub mode: Option<Mode>,
     /// A token that changes whenever data may have been written.
@@ -144,7 +147,7 @@ impl Slot {
         source: String,
         blocks: PathBuf,
         content: MountContent,
-        has_placeholder: bool,
+        consumer: Consumer,
     ) -> Self {
         let (versions, targets, writes) = match content {
             MountContent::Version(shown) => (vec![NumberedVersion { number: 1, shown }], Vec::new(), None),
@@ -158,9 +161,9 @@ impl Slot {
             directory,
             source,
             blocks,
-            has_placeholder,
+            has_placeholder: false,
             only_for: None,
-            consumer: None,
+            consumer,
             volume: None,
             versions: watch::Sender::new(versions),
             targets: watch::Sender::new(targets),
@@ -171,11 +174,11 @@ impl Slot {
         }
     }
 
-    /// Makes the mount count its reads as usage by `consumer`. It is a volume of pods if `volume` is set, and the kernel
-    /// lets in only one user if `only_for` is.
+    /// Sets how the mount is used. It is a volume of pods if `volume` is set, and the kernel lets in only one user if
+    /// `only_for` is.
     #[must_use]
-    pub fn used_by(self, consumer: Consumer, volume: Option<PodVolume>, only_for: Option<Owner>) -> Self {
-        Self { only_for, consumer: Some(Box::new(consumer)), volume, ..self }
+    pub fn used_with(self, has_placeholder: bool, volume: Option<PodVolume>, only_for: Option<Owner>) -> Self {
+        Self { has_placeholder, only_for, volume, ..self }
     }
 
     /// Whether the mount process needs network access, because it writes to a bucket.
@@ -246,6 +249,48 @@ impl Slot {
         });
     }
 
+    /// Records that a process has connected.
+    fn attach(&self, hello: &Hello, serving: bool) {
+        // A reconnecting process may know versions that this restarted agent does not. Preserve their numbers.
+        self.versions.send_if_modified(|versions| merge_versions(versions, &hello.versions));
+        self.state.send_modify(|state| {
+            state.process = Some(hello.pid);
+            state.serving = serving;
+            state.ended = None;
+        });
+    }
+
+    /// Records that the process `pid` has disconnected.
+    fn detach(&self, pid: u32) {
+        self.state.send_modify(|state| {
+            if state.process == Some(pid) {
+                state.process = None;
+                state.serving = false;
+                state.awaits_replacement.clear();
+            }
+        });
+    }
+
+    /// Records what a process says about itself, and returns `None`. Any other message is returned to the caller.
+    fn record(&self, Received { message, file }: Received<FromMount>) -> Option<FromMount> {
+        match message {
+            FromMount::OpenFiles => self.takeover().table = file,
+            FromMount::Serving { init } => {
+                self.takeover().device = file.map(|file| (file, init));
+                self.state.send_modify(|state| state.serving = true);
+            }
+            FromMount::Mode(mode) => self.state.send_modify(|state| state.mode = Some(mode)),
+            FromMount::Written => self.state.send_modify(|state| state.written = change_token()),
+            FromMount::Held(hold) => self.state.send_modify(|state| state.held = Some(hold)),
+            FromMount::Ended { problem } => {
+                self.drop_device();
+                self.state.send_modify(|state| (state.serving, state.ended) = (false, Some(problem)));
+            }
+            other => return Some(other),
+        }
+        None
+    }
+
     fn takeover(&self) -> MutexGuard<'_, TakeoverState> {
         self.takeover.locked()
     }
@@ -291,7 +336,7 @@ pub struct Hello {
     pub pid: u32,
     serving: bool,
     versions: Vec<NumberedVersion>,
-    reads_database: bool,
+    protocol: u32,
 }
 
 /// Reads a connection's initial hello.
@@ -300,8 +345,8 @@ pub struct Hello {
 /// If the first message is missing or not a hello.
 pub async fn hello(socket: &UnixSeqpacket) -> io::Result<Hello> {
     match wire::receive(socket).await? {
-        Some(Received { message: FromMount::Hello { mount, pid, serving, versions, reads_database }, .. }) => {
-            Ok(Hello { mount, pid, serving, versions, reads_database })
+        Some(Received { message: FromMount::Hello { mount, pid, serving, versions, protocol }, .. }) => {
+            Ok(Hello { mount, pid, serving, versions, protocol })
         }
         _ => Err(io::ErrorKind::InvalidData.into()),
     }
@@ -315,7 +360,8 @@ pub async fn request_unmount(socket: &UnixSeqpacket) -> io::Result<()> {
     wire::send(socket, &FromAgent::Unmount, None::<&File>).await
 }
 
-/// Serves a connection whose hello was read, until it breaks or the mount ends.
+/// Serves a connection whose hello was read, until it breaks or the mount ends. A process with another protocol number
+/// is replaced instead.
 pub fn serve(
     slot: Arc<Slot>,
     engine: Arc<dyn Engine>,
@@ -323,46 +369,63 @@ pub fn serve(
     hello: Hello,
 ) -> BoxFuture<'static, io::Result<()>> {
     async move {
-        let connection = Arc::new(Connection {
+        let served = match compatibility::mismatch("the agent", "the mount process", hello.protocol) {
+            None => Connection::new(slot.clone(), engine, socket).run(&hello).await,
+            Some(_) if hello.serving => replace::run(&slot, &socket, &hello).await,
+            // The agent has just started this process, so its program file has changed.
+            Some(mismatch) => {
+                let problem = format!("{mismatch}; the agent's program file has been replaced, so restart the agent");
+                slot.state.send_modify(|state| state.ended = Some(problem));
+                Ok(())
+            }
+        };
+        slot.detach(hello.pid);
+        served
+    }
+    .boxed()
+}
+
+/// Tells a writable mount's process that its write targets have changed.
+async fn update_write_targets(socket: &UnixSeqpacket, targets: &[WriteTargetSpec]) -> io::Result<()> {
+    wire::send(socket, &FromAgent::WriteTargets(targets.len()), None::<&File>).await?;
+    send_write_targets(socket, targets).await
+}
+
+async fn send_write_targets(socket: &UnixSeqpacket, targets: &[WriteTargetSpec]) -> io::Result<()> {
+    for target in targets {
+        wire::send(socket, &FromAgent::WriteTarget(target.clone()), None::<&File>).await?;
+    }
+    Ok(())
+}
+
+impl Connection {
+    fn new(slot: Arc<Slot>, engine: Arc<dyn Engine>, socket: UnixSeqpacket) -> Arc<Self> {
+        Arc::new(Self {
             slot,
             engine,
             socket: Arc::new(socket),
             files: Mutex::default(),
             handles: AtomicU64::new(1),
             permits: Semaphore::new(MAX_CONCURRENT_REQUESTS),
-        });
-        let reads_block_files = !hello.reads_database && !connection.slot.is_writable();
-        connection.slot.state.send_modify(|state| state.reads_block_files = reads_block_files);
-        let served = connection.clone().run(hello.pid, hello.serving, hello.versions).await;
-        connection.slot.state.send_modify(|state| {
-            if state.process == Some(hello.pid) {
-                state.process = None;
-                state.serving = false;
-            }
-        });
-        served
+        })
     }
-    .boxed()
-}
 
-impl Connection {
     /// Sends the welcome, then forwards changes to the mount process and serves its messages, until it disconnects.
-    async fn run(self: Arc<Self>, pid: u32, serving: bool, process_versions: Vec<NumberedVersion>) -> io::Result<()> {
+    async fn run(self: Arc<Self>, hello: &Hello) -> io::Result<()> {
         let slot = self.slot.clone();
-        // A reconnecting process may know versions that this restarted agent does not. Preserve their numbers.
-        slot.versions.send_if_modified(|versions| merge_versions(versions, &process_versions));
-        slot.state.send_modify(|state| {
-            state.process = Some(pid);
-            state.serving = serving;
-            state.ended = None;
-        });
+        slot.attach(hello, hello.serving);
         let mut versions = slot.versions.subscribe();
         let mut should_unmount = slot.unwanted.subscribe();
         let mut targets = slot.targets.subscribe();
-        let first_versions = wire::newest(&versions.borrow_and_update());
+        let mut first_versions = wire::newest(&versions.borrow_and_update());
+        // A successor starts with the version whose names the kernel has cached, and then switches as usual.
+        let last_shown = slot.takeover().last_shown.take();
+        if let Some(position) = first_versions.iter().position(|version| Some(version.number) == last_shown) {
+            first_versions.truncate(position + 1);
+            versions.mark_changed();
+        }
         let first_targets = targets.borrow_and_update().clone();
-        self.write_block_files(&first_versions).await;
-        self.welcome(serving, first_versions, &first_targets).await?;
+        self.welcome(hello.serving, first_versions, &first_targets).await?;
         let mut requests = JoinSet::new();
         let mut unmount_sent = false;
         loop {
@@ -373,37 +436,24 @@ impl Connection {
                     slot.forget_failure_if(|_, _| true);
                     let current_version = versions.borrow_and_update().last().copied();
                     if let (Ok(()), Some(version)) = (changed, current_version) {
-                        self.write_block_files(&[version]).await;
                         self.send(&FromAgent::Version(version)).await?;
                     }
                 }
                 Ok(()) = targets.changed() => {
                     let new_targets = targets.borrow_and_update().clone();
-                    self.send(&FromAgent::WriteTargets(new_targets.len())).await?;
-                    self.send_write_targets(&new_targets).await?;
+                    update_write_targets(&self.socket, &new_targets).await?;
                 }
                 () = async { drop(should_unmount.wait_for(|is_set| *is_set).await) }, if !unmount_sent => {
                     unmount_sent = true;
                     self.send(&FromAgent::Unmount).await?;
                 }
                 received = wire::receive::<FromMount>(&self.socket) => {
-                    let Some(Received { message, file }) = received? else { return Ok(()) };
-                    match message {
-                        FromMount::Hello { .. } => return Err(io::ErrorKind::InvalidData.into()),
-                        FromMount::OpenFiles => slot.takeover().table = file,
-                        FromMount::Serving { init } => {
-                            slot.takeover().device = file.map(|file| (file, init));
-                            slot.state.send_modify(|state| state.serving = true);
-                        }
-                        FromMount::Mode(mode) => slot.state.send_modify(|state| state.mode = Some(mode)),
-                        FromMount::Written => slot.state.send_modify(|state| state.written = change_token()),
-                        FromMount::Held(hold) => slot.state.send_modify(|state| state.held = Some(hold)),
-                        FromMount::Ended { problem } => {
-                            slot.drop_device();
-                            slot.state.send_modify(|state| (state.serving, state.ended) = (false, Some(problem)));
-                        }
-                        FromMount::Close { handle } => drop(self.files().remove(&handle)),
-                        request => {
+                    let Some(received) = received? else { return Ok(()) };
+                    match slot.record(received) {
+                        None => {}
+                        Some(FromMount::Hello { .. }) => return Err(io::ErrorKind::InvalidData.into()),
+                        Some(FromMount::Close { handle }) => drop(self.files().remove(&handle)),
+                        Some(request) => {
                             let connection = self.clone();
                             requests.spawn(async move { connection.request(request).await });
                         }
@@ -413,36 +463,12 @@ impl Connection {
         }
     }
 
-    /// Writes the manifests of `versions` as block files, if the mount process is too old to read the block database.
-    async fn write_block_files(&self, versions: &[NumberedVersion]) {
-        if !self.slot.state.borrow().reads_block_files {
-            return;
-        }
-        let directory = self.slot.blocks.clone();
-        let roots: Vec<Root> = versions.iter().map(|version| version.shown.root).collect();
-        let write = move || BlockStore::open_for_reading(&directory)?.write_files(&roots);
-        if let Ok(Err(error)) = fluvial_runtime::spawn_blocking(write).await {
-            tracing::warn!(
-                mount = self.slot.id,
-                error = chain(&error),
-                "cannot write a manifest for an older mount process"
-            );
-        }
-    }
-
     fn files(&self) -> MutexGuard<'_, HashMap<u64, Arc<ServedFile>>> {
         self.files.locked()
     }
 
     async fn send(&self, message: &FromAgent) -> io::Result<()> {
         wire::send(&self.socket, message, None::<&File>).await
-    }
-
-    async fn send_write_targets(&self, targets: &[WriteTargetSpec]) -> io::Result<()> {
-        for target in targets {
-            self.send(&FromAgent::WriteTarget(target.clone())).await?;
-        }
-        Ok(())
     }
 
     /// Sends the mount's settings. A process that is not `serving` yet also gets the takeover state, if there is any.
@@ -465,15 +491,14 @@ impl Connection {
             }
         };
         let welcome = FromAgent::Welcome {
+            protocol: PROTOCOL,
             directory: slot.directory.clone(),
             source: slot.source.clone(),
             blocks: slot.blocks.clone(),
             versions,
             init,
             has_placeholder: slot.has_placeholder,
-            consumer: slot.consumer.clone(),
-            locates: true,
-            opens_objects: true,
+            consumer: Box::new(slot.consumer.clone()),
             volume: slot.volume,
             only_for: slot.only_for,
             targets: slot.writes.as_ref().map(|writes| (writes.staging.clone(), targets.len())),
@@ -483,7 +508,7 @@ impl Connection {
         if let Some(table) = table {
             wire::send(&self.socket, &FromAgent::OpenFiles, Some(&table)).await?;
         }
-        self.send_write_targets(targets).await
+        send_write_targets(&self.socket, targets).await
     }
 
     /// Serves one request for file contents. A failure is sent to the process, and recorded in the mount's status.

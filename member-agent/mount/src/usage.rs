@@ -1,8 +1,7 @@
 //! Counts reads, and hands a mount's counts to the agent through files in its data directory.
 //!
-//! Files are used instead of messages because they outlast both processes, and an older agent simply ignores them. Each
-//! file has a unique name and is never changed. While the agent is down, a running mount writes one file and keeps
-//! further counts in memory.
+//! Files are used instead of messages because they outlast both processes. Each file has a unique name and is never
+//! changed. While the agent is down, a running mount writes one file and keeps further counts in memory.
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};

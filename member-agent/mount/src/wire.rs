@@ -4,6 +4,17 @@
 //! The `SOCK_SEQPACKET` socket is in the agent's data directory, which is private to the agent's user. For reads, the
 //! agent opens the files and passes descriptors. A writable mount's process gets credentials and writes to the write
 //! targets directly.
+//!
+//! A mount process outlives an upgrade of its agent, which then [replaces](crate::serve::serve) it. **The hand-over is
+//! the one part of this protocol that must be the same under every protocol number:**
+//!
+//! - `Hello`, `OpenFiles` and `Serving`, which a process sends unasked, and the `protocol` of `Welcome`;
+//! - what the successor inherits: the format of the open-file table, and the meaning of inode numbers;
+//! - `Unmount` and `Ended`;
+//! - for a writable mount, which is replaced only once it is idle: `WriteTargets`, `WriteTarget`, `Held` and `Written`.
+//!
+//! These may gain optional fields. Each side skips messages that it cannot read, and a process asks for file contents
+//! only after a `Welcome`, which an agent sends only to a process with its own number.
 
 use std::io;
 use std::io::{IoSlice, IoSliceMut};
@@ -59,9 +70,9 @@ pub enum FromMount {
         serving: bool,
         /// The newest versions that the process knows.
         versions: Vec<NumberedVersion>,
-        /// Whether the process reads manifest blocks from the database. Those of earlier releases need files.
+        /// The process's protocol number.
         #[serde(default)]
-        reads_database: bool,
+        protocol: u32,
     },
     /// Carries the open-file table as the attached descriptor, for a process that later takes over the mount. A
     /// read-only mount sends it before `Serving`.
@@ -88,8 +99,7 @@ pub enum FromMount {
     },
     /// Asks to read a bucket's object from the cache.
     ///
-    /// If the cached version has no file at `path` with this size and tag, the reply is `Lost`. Sent only to an agent
-    /// that set `opens_objects` in its `Welcome`.
+    /// If the cached version has no file at `path` with this size and tag, the reply is `Lost`.
     OpenObject {
         /// The request id.
         request: u64,
@@ -109,7 +119,7 @@ pub enum FromMount {
         /// The file's path in the version.
         path: RelativePath,
     },
-    /// Asks where files are in the cache. Sent only to an agent that set `locates` in its `Welcome`.
+    /// Asks where files are in the cache.
     Locate {
         /// The request id.
         request: u64,
@@ -143,7 +153,6 @@ pub enum FromMount {
         length: u32,
     },
     /// Prefetches files that will be opened soon. Has no reply.
-    #[serde(rename = "Ahead")]
     Prefetch {
         /// The root hash of the version.
         root: Root,
@@ -170,7 +179,6 @@ pub enum OpenedAs {
     /// The attached file holds the ranges requested with `Fill`.
     Filling,
     /// Uncached: no file is attached, and every range needs a `Read`.
-    #[serde(rename = "Through")]
     Uncached,
 }
 
@@ -189,6 +197,8 @@ pub enum FromAgent {
     /// The reply to `Hello`. On takeover, `init` is non-empty and the FUSE device is attached; for a read-only mount,
     /// `OpenFiles` follows.
     Welcome {
+        /// The agent's protocol number.
+        protocol: u32,
         /// The mount point.
         directory: PathBuf,
         /// The source that the mount table shows for this mount.
@@ -200,28 +210,16 @@ pub enum FromAgent {
         /// The device's recorded INIT request.
         init: Vec<u8>,
         /// For a writable mount: the staging settings, and the number of `WriteTarget` messages that follow.
-        #[serde(rename = "homes")]
         targets: Option<(StagingSpec, usize)>,
         /// For a writable mount: whether to skip permission checks.
-        #[serde(default)]
         for_all: bool,
         /// Whether to put a [placeholder](crate::placeholder) beneath the mount.
-        #[serde(rename = "guarded", default)]
         has_placeholder: bool,
-        /// The consumer to whom reads are attributed. It is missing if the agent collects no [usage](crate::usage).
-        #[serde(default)]
-        consumer: Option<Box<Consumer>>,
-        /// Whether the agent answers `Locate`.
-        #[serde(default)]
-        locates: bool,
-        /// Whether the agent answers `OpenObject`.
-        #[serde(default)]
-        opens_objects: bool,
+        /// The consumer to whom [usage](crate::usage) is attributed.
+        consumer: Box<Consumer>,
         /// Set if pods use the mount.
-        #[serde(default)]
         volume: Option<PodVolume>,
         /// The only user whom the kernel lets in, if it does not let in all.
-        #[serde(default)]
         only_for: Option<Owner>,
     },
     /// The write targets or their credentials changed. This many `WriteTarget` messages follow.
@@ -308,6 +306,16 @@ pub async fn send<T: Serialize>(
         ancillary.add_fds([file.as_fd()]).map_err(|_| io::Error::other("there is no room for the file"))?;
     }
     socket.send_vectored_with_ancillary(&[IoSlice::new(&bytes)], &mut ancillary).await.map(drop)
+}
+
+/// Like [`receive`], but skips the messages that it cannot read, which a peer with another protocol number may send.
+pub(crate) async fn receive_known<T: DeserializeOwned>(socket: &UnixSeqpacket) -> io::Result<Option<Received<T>>> {
+    loop {
+        match receive(socket).await {
+            Err(error) if error.kind() == io::ErrorKind::InvalidData => tracing::warn!(%error, "skipped a message"),
+            received => return received,
+        }
+    }
 }
 
 /// Receives one message, or `None` if the peer has disconnected.

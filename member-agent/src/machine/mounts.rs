@@ -3,6 +3,7 @@
 //! A mount process outlives the agent and reconnects to the next one. A dead process is restarted with the mount's FUSE
 //! device, so readers block instead of failing and writers can reopen their files. If the device was lost too, the dead
 //! mount is removed and recreated. Whenever a user's mount is away, its [`placeholder`] covers the directory.
+//! A process with another protocol number is ended by [`serve::serve`], and then restarted in the same way.
 //!
 //! Invariants: at most one process serves a mount; a non-empty directory is never mounted over; a mount is gone when
 //! [`Mounts::remove_mount`] returns.
@@ -296,11 +297,6 @@ impl Mounts {
         self.entries().values().flat_map(|entry| entry.slot.recent_roots()).collect()
     }
 
-    /// Whether a mount process of an earlier release still reads manifest blocks from files.
-    pub(crate) fn need_block_files(&self) -> bool {
-        self.entries().values().any(|entry| entry.slot.state().borrow().reads_block_files)
-    }
-
     /// Creates a mount or switches its version, and returns a watch on its status.
     pub fn set_desired(&self, desired: &DesiredMount) -> watch::Receiver<MountState> {
         let mut entries = self.entries();
@@ -325,9 +321,11 @@ impl Mounts {
         if has_placeholder {
             self.placeholders().insert(id.clone(), (directory.clone(), source.clone()));
         }
-        let slot = Arc::new(
-            Slot::new(id, uid, directory, source, blocks, content, has_placeholder).used_by(consumer, volume, only_for),
-        );
+        let slot = Arc::new(Slot::new(id, uid, directory, source, blocks, content, consumer).used_with(
+            has_placeholder,
+            volume,
+            only_for,
+        ));
         let (sender, state) = watch::channel(MountState::default());
         let cancel = CancellationToken::new();
         let supervisor = MountSupervisor { shared: self.shared.clone(), slot: slot.clone(), state: sender };

@@ -292,7 +292,7 @@ pub(super) fn mount(root: &str, state: &MountState) -> MountReport {
     let (passthrough, without_passthrough) = match &state.slot.mode {
         Some(Mode::Passthrough) => (true, String::new()),
         Some(Mode::Daemon(why)) => (false, why.clone()),
-        Some(Mode::ReadWrite) => (false, String::new()),
+        Some(Mode::ReadWrite) => (false, state.slot.awaits_replacement.clone()),
         None => (false, String::new()),
     };
     MountReport {

@@ -28,14 +28,11 @@ struct CachedObject {
 
 #[dyn_async]
 impl ObjectCache for RemoteObjects {
-    /// Asks the agent for its cached copy of an object. Returns `None` if no agent is connected, the agent lacks this
-    /// feature or the object, or the request fails.
+    /// Asks the agent for its cached copy of an object. Returns `None` if no agent is connected, the agent lacks the
+    /// object, or the request fails.
     async fn open(&self, path: RelativePath, size: u64, tag: &str) -> Option<Arc<dyn ReadAt>> {
         let client = self.0.clone();
         let link = client.link.borrow().clone()?;
-        if !client.opens_objects.load(Ordering::SeqCst) {
-            return None;
-        }
         let request = |request| FromMount::OpenObject { request, path, size, tag: tag.to_owned() };
         let Answer::Opened { handle, opened, file } = client.ask(&link, request).await.ok()?? else { return None };
         let is_complete = AtomicBool::new(opened == OpenedAs::Complete);

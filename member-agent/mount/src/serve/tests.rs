@@ -1,4 +1,6 @@
-//! Tests that a mount's version numbers survive a restart of the agent.
+//! Tests that a mount's version numbers survive a restart of the agent, and that the hand-over stays the same.
+
+use serde_json::json;
 
 use super::*;
 
@@ -30,7 +32,7 @@ async fn process_reconnects_after_a_thousand_versions() {
         pid: 1,
         serving: true,
         versions: wire::newest(&seen),
-        reads_database: true,
+        protocol: PROTOCOL,
     };
     wire::send(&process, &hello, None::<&File>).await.unwrap();
     let received = wire::receive::<FromMount>(&agent).await.unwrap().unwrap();
@@ -39,4 +41,26 @@ async fn process_reconnects_after_a_thousand_versions() {
     let mut restarted = vec![version(1, "new")];
     merge_versions(&mut restarted, &known);
     assert_eq!(restarted[restarted.len() - 2..], [seen[999], version(1001, "new")]);
+}
+
+#[test]
+fn the_messages_of_the_hand_over_never_change() {
+    let root = serde_json::to_value(Root::of(b"a")).unwrap();
+    let versions = json!([{ "number": 3, "root": root }]);
+    let hello = json!({ "Hello": { "mount": "m", "pid": 7, "serving": true, "versions": versions } });
+    let FromMount::Hello { versions, protocol: 0, .. } = serde_json::from_value(hello).unwrap() else { unreachable!() };
+    assert_eq!(versions, [version(3, "a")]);
+    for message in [
+        json!("OpenFiles"),
+        json!({ "Serving": { "init": [1, 2] } }),
+        json!("Written"),
+        json!({ "Held": "id" }),
+        json!({ "Ended": { "problem": "" } }),
+    ] {
+        assert_eq!(json!(serde_json::from_value::<FromMount>(message.clone()).unwrap()), message);
+    }
+    let target = json!({ "path": "", "uri": "s3://b", "options": {}, "secrets": {}, "read_only": false, "hold": "id" });
+    for message in [json!("Unmount"), json!({ "Homes": 1 }), json!({ "Home": target })] {
+        assert_eq!(json!(serde_json::from_value::<FromAgent>(message.clone()).unwrap()), message);
+    }
 }

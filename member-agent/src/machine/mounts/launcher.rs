@@ -84,8 +84,8 @@ impl MountLauncher {
         Ok(child)
     }
 
-    /// Whether a mount process needs a network, but is in the network namespace of a deleted pod. That happens after an
-    /// upgrade from a release that started mount processes in the agent's pod network.
+    /// Whether a mount process needs a network, but is in the network namespace of a deleted pod. That happens if it
+    /// could not be started in the node's network.
     pub(super) fn has_lost_network(&self, slot: &Slot, process: u32) -> bool {
         if self.control_groups.is_none() || !slot.needs_network() {
             return false;
