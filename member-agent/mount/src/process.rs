@@ -3,17 +3,18 @@
 //! It exits when the mount is gone: on the agent's request, after an external unmount, or when no file is open and the
 //! agent has been absent for [`ORPHAN_TIMEOUT`], unless it is a volume of pods.
 
+mod takeover;
+
 use std::fs::File;
 use std::io;
-use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use fluvial_base::causes::chain;
 use fluvial_base::compatibility::{self, PROTOCOL};
 use fluvial_transfer::BlockStore;
-use fuser::{Filesystem, Notifier};
+use fuser::Notifier;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use tokio::sync::{Notify, oneshot};
@@ -21,22 +22,21 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tokio_seqpacket::UnixSeqpacket;
 
+use self::takeover::{
+    InheritedDevice, MountParams, RunningSession, begin_read_only, begin_writable, receive_open_files,
+};
+use crate::client::Client;
 use crate::client::objects::RemoteObjects;
-use crate::client::{Client, RemoteFiles};
 use crate::device::{self, Access, Device};
-use crate::directories::PodVolume;
+use crate::fs::Mode;
 use crate::fs::probe::Probe;
-use crate::fs::{DatasetFs, Kernel, Mode};
 use crate::invalidation::Switch;
 use crate::lock_file::MountLock;
-use crate::placeholder;
-use crate::table::{Found, Table};
 use crate::tree::{Nodes, Tree, Versions};
 use crate::usage::{Counter, Spool};
 use crate::wire::{self, FromAgent, FromMount, NumberedVersion, Received};
-use crate::write::bind_mounts;
 use crate::write::debounce::WriteNotifier;
-use crate::write::fs::{WritableFs, WritableFsProbe};
+use crate::write::fs::WritableFsProbe;
 use crate::write::spec::{self, Opener, StagingSpec, WriteTargetSpec};
 use crate::write::targets::WriteTargets;
 
@@ -162,14 +162,6 @@ impl Served {
     }
 }
 
-/// A running FUSE session.
-struct RunningSession {
-    device: Device,
-    notifier: Notifier,
-    end: oneshot::Receiver<io::Result<()>>,
-    serving: std::thread::JoinHandle<()>,
-}
-
 /// Runs the process for `mount` until it is unmounted. `socket` is the agent's socket, in its data directory.
 pub fn run(socket: PathBuf, mount: String) -> BoxFuture<'static, Result<(), ProcessError>> {
     async move {
@@ -287,14 +279,6 @@ async fn report_startup_failure(connection: &UnixSeqpacket, problem: String) {
     let _ = wire::send(connection, &FromMount::Ended { problem }, None::<&File>).await;
 }
 
-/// Receives the previous process's open-file table, which follows the welcome when a read-only mount is taken over.
-async fn receive_open_files(connection: &UnixSeqpacket) -> Result<OwnedFd, ProcessError> {
-    match wire::receive(connection).await {
-        Ok(Some(Received { message: FromAgent::OpenFiles, file: Some(table) })) => Ok(table),
-        _ => Err(ProcessError::NoWelcome),
-    }
-}
-
 /// Receives the write target specs and opens them.
 async fn open_write_targets(
     connection: &UnixSeqpacket,
@@ -310,116 +294,6 @@ async fn open_write_targets(
         }
     }
     spec::open(&specs, staging, Arc::new(RemoteObjects(client.clone()))).await.map_err(ProcessError::WriteTargets)
-}
-
-/// Where and how to mount the file system.
-struct MountParams {
-    directory: PathBuf,
-    source: String,
-    access: Access,
-    only_for: Option<fluvial_base::owner::Owner>,
-    has_placeholder: bool,
-}
-
-/// The FUSE device of a mount that this process takes over, and the kernel's recorded INIT request.
-struct InheritedDevice {
-    file: OwnedFd,
-    init: Vec<u8>,
-}
-
-/// Starts serving the write targets as a writable file system.
-async fn begin_writable(
-    at: MountParams,
-    inherited: Option<InheritedDevice>,
-    targets: WriteTargets,
-    opener: Opener,
-) -> io::Result<(RunningSession, Served)> {
-    let runtime = tokio::runtime::Handle::current();
-    let is_successor = inherited.is_some();
-    let directory = at.directory.clone();
-    let serve = move |device: &Device| {
-        let write_notifier = Arc::new(WriteNotifier::default());
-        let device = opener.is_engine().then(|| device.file.try_clone()).transpose()?;
-        let fs = WritableFs::new(targets, directory.clone(), write_notifier.clone(), runtime, device, is_successor);
-        if is_successor {
-            fs.inherit(&bind_mounts::find(&directory)?);
-        }
-        fs.probe().gate().set_hold(opener.hold());
-        let served = Served::WriteTargets(fs.probe(), write_notifier, opener);
-        Ok((fs, served))
-    };
-    begin(at, inherited, serve).await
-}
-
-/// Starts serving the versions as a read-only file system. `table` is the previous process's open-file table.
-async fn begin_read_only(
-    at: MountParams,
-    inherited: Option<InheritedDevice>,
-    table: Option<OwnedFd>,
-    versions: Arc<Versions>,
-    client: Arc<Client>,
-    volume: Option<PodVolume>,
-) -> io::Result<(RunningSession, Served)> {
-    let runtime = tokio::runtime::Handle::current();
-    let files = Arc::new(RemoteFiles(client));
-    let serve = move |device: &Device| {
-        let (table, found) = match table {
-            Some(table) => Table::inherit(table)?,
-            None => (Table::new()?, Found::default()),
-        };
-        let kernel = Kernel { device: Arc::new(device.file.try_clone()?), table: Arc::new(Mutex::new(table)), found };
-        let fs = DatasetFs::new(versions, files, runtime, volume, kernel);
-        let served = Served::Versions(Probe::of(&fs));
-        Ok((fs, served))
-    };
-    begin(at, inherited, serve).await
-}
-
-/// Mounts the file system, or takes over an existing mount, and starts serving it.
-async fn begin<F: Filesystem + 'static>(
-    at: MountParams,
-    inherited: Option<InheritedDevice>,
-    serve: impl FnOnce(&Device) -> io::Result<(F, Served)> + Send + 'static,
-) -> io::Result<(RunningSession, Served)> {
-    let started = fluvial_runtime::spawn_blocking(move || begin_session(&at, inherited, serve)).await;
-    let (device, session, served) =
-        started.unwrap_or_else(|_| Err(io::Error::other("the program is shutting down")))?;
-    let notifier = session.notifier();
-    let (ended, end) = oneshot::channel();
-    let serving = std::thread::Builder::new().name("session".to_owned()).spawn(move || {
-        let _ = ended.send(session.run());
-    })?;
-    Ok((RunningSession { device, notifier, end, serving }, served))
-}
-
-/// Mounts or inherits the device, and completes the handshake. Unmounts a fresh mount if that fails. Blocking.
-fn begin_session<F: Filesystem>(
-    at: &MountParams,
-    inherited: Option<InheritedDevice>,
-    serve: impl FnOnce(&Device) -> io::Result<(F, Served)>,
-) -> io::Result<(Device, fuser::Session<F>, Served)> {
-    let fresh = inherited.is_none();
-    let device = match inherited {
-        Some(InheritedDevice { file, init }) => Device::inherit(file, init)?,
-        None => {
-            // Create the placeholder only just before mounting. Scripts that wait for the directory to appear in the
-            // mount table would mistake the placeholder for the real mount.
-            if at.has_placeholder {
-                placeholder::place(&at.directory, &at.source)?;
-            }
-            Device::mount(&at.directory, &at.source, at.access, at.only_for)?
-        }
-    };
-    let session = serve(&device).and_then(|(fs, served)| Ok((device.serve(fs)?, served)));
-    match session {
-        Ok((session, served)) => Ok((device, session, served)),
-        Err(error) => {
-            if fresh {
-                device::unmount(&at.directory)?;
-            }
-            Err(error)
-        }
-    }
 }
 
 /// Connects to the agent and sends the hello message. Retries until `CONNECT_TIMEOUT` has passed.
