@@ -1,8 +1,13 @@
 //! Tests that a mount's version numbers survive a restart of the agent, and that the hand-over stays the same.
 
+use fluvial_base::compatibility::PROTOCOL;
+use fluvial_base::manifest::Root;
+use fluvial_base::owner::Owner;
 use serde_json::json;
 
+use super::slot::merge_versions;
 use super::*;
+use crate::tree::ShownVersion;
 
 fn version(number: u32, text: &str) -> NumberedVersion {
     NumberedVersion { number, shown: ShownVersion { root: Root::of(text.as_bytes()), top_mode: None, owner: None } }
