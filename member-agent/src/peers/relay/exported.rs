@@ -102,10 +102,6 @@ impl ExportedBackend {
     fn encoded_request(&self, is_listing: bool) -> String {
         let mut request = self.request.clone().unwrap_or_default();
         let Some(selection) = &mut request.selection else { return self.path.clone() };
-        // The exporter applies a user's rights only if they are limited to granted folders.
-        if selection.folder_access.granted().is_none() {
-            selection.folder_access = Default::default();
-        }
         if !is_listing {
             selection.filter.include.clear();
             selection.filter.exclude.clear();
