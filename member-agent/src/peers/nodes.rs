@@ -198,7 +198,7 @@ impl Nodes {
         let message = self.table().nodes.iter().filter(|(name, _)| is_involved(name)).find_map(|(name, state)| {
             compatibility::mismatch("the cluster's agent", format_args!("node \"{name}\""), state.report.protocol)
         })?;
-        Some(Problem { reason: Reason::AgentTooOld, message, retrying: true })
+        Some(Problem { reason: Reason::NeedsUpgrade, message, retrying: true })
     }
 
     /// Each connected node's latest report on its own part of an engine.

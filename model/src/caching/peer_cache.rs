@@ -35,12 +35,6 @@ pub struct Node {
     /// For a PVC exporter pod: the directories that it exports to the nodes, as `NAMESPACE/CLAIM/DIR`.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub claims: BTreeSet<String>,
-    /// Whether the node applies a source's filter to the directories that it exports.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub filters: bool,
-    /// Whether the node can list all links in the directories that it exports, and report what a copy of them loses.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub keeps_links: bool,
 }
 
 /// A dataset's requirements for its cache nodes. By default, all nodes with capacity are used.
