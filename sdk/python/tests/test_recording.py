@@ -155,7 +155,8 @@ def test_a_run_without_an_output_is_not_recorded(client, dataset, models):
             raise KeyError
         with pytest.raises(OSError, match="writable"):
             dataset.write_bytes("refused", b"")
-    assert [one.filename for one in warned] == [__file__]
+    # The collector may warn of what other tests have left open.
+    assert [one.filename for one in warned if one.category is not ResourceWarning] == [__file__]
     assert dataset.lineage().downstream == []
 
 
