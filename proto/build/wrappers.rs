@@ -9,7 +9,7 @@ const WITH_CLIENT: [&str; 7] =
     ["AgentService", "CopyService", "HubService", "NodeService", "ReadService", "RelayService", "ShareService"];
 
 /// The services that agents call on each other only if they have the same protocol number.
-const BETWEEN_AGENTS: [&str; 3] = ["CopyService", "RelayService", "ShareService"];
+const BETWEEN_AGENTS: [&str; 2] = ["CopyService", "RelayService"];
 
 /// Generates a call of `service!` for each service.
 pub fn services(descriptors: &FileDescriptorSet) -> String {

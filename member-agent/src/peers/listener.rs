@@ -9,7 +9,8 @@
 //! | agent | on the cluster agent: this cluster's nodes and joined pods |
 //! | join | anyone, if nodes join through this agent: the request carries its own credential |
 //!
-//! Relay, share and copy also require the caller to state this agent's protocol number. Every response states it.
+//! Relay and copy also require the caller to state this agent's protocol number. Every response states it. Share is the
+//! same in every protocol, because a sidecar reads through it for as long as its pod runs.
 //!
 //! Invariants: where a certificate is required, the rules depend on nothing else; revoking a certificate closes its
 //! connections and blocks new ones; connections and requests are bounded.
@@ -172,8 +173,8 @@ impl AgentHandler {
         if !self.rules.allow(service, Some(identity)) {
             return Some(tonic::Status::permission_denied(format!("{} may not call {service}", identity.path())));
         }
-        // A node or pod of any protocol gets a session, and the manifest blocks of the work that it has.
-        if service == AGENT {
+        // A node or pod of any protocol gets a session, and the manifest blocks and files of the work that it has.
+        if service == AGENT || service == SHARE {
             return None;
         }
         let number = compatibility::from_header(request.headers().get(HEADER).and_then(|value| value.to_str().ok()));
