@@ -636,10 +636,10 @@ async fn recovering_hub_removes_nothing_and_old_epoch_is_ignored() {
 async fn a_hub_of_another_protocol_neither_assigns_nor_withdraws_work() {
     let bed = Bed::new().await;
     let held = bed.hub.assign(bed.scan(1));
-    let mut running = agent(&bed.data()).await;
-    bed.hub.report(&held, "the scan", |report| matches!(report, Report::Scan(_)).then_some(())).await;
+    let running = agent(&bed.data()).await;
+    bed.hub.report(&held, "the scan", |report| matches!(report, Report::Scan(_))).await;
+    running.shutdown().await;
     for (protocol, side) in [(0, "the hub"), (PROTOCOL + 1, "this agent")] {
-        running.shutdown().await;
         // The hub has lost the scan, sends a full sync with other work, and then asks a question.
         bed.hub.with(|memory| {
             (memory.protocol, memory.epoch) = (protocol, memory.epoch + 1);
@@ -649,13 +649,14 @@ async fn a_hub_of_another_protocol_neither_assigns_nor_withdraws_work() {
             memory.asks.push(Ask { id: 1, question: Some(Question::WhichProcess(Default::default())) });
         });
         let new = bed.hub.assign(Work::Migrate(bed.migrate()));
-        running = agent(&bed.data()).await;
+        let running = agent(&bed.data()).await;
         let advice = format!(": upgrade {side}");
         let names_side =
             |state: &_| matches!(state, UplinkState::NeedsUpgrade { message } if message.ends_with(&advice));
         state(&mut running.state(), names_side).await;
         bed.hub.until("the answer", |memory| memory.replies.first().cloned()).await;
         assert_eq!(bed.hub.memory().acks, []);
+        running.shutdown().await;
         let ledger = rusqlite::Connection::open(bed.data().join("ledger.db")).unwrap();
         let is_assigned = |id: &str| {
             let count = "SELECT count(*) FROM assignments WHERE id = ?1 AND NOT withdrawn";
@@ -663,7 +664,6 @@ async fn a_hub_of_another_protocol_neither_assigns_nor_withdraws_work() {
         };
         assert_eq!((is_assigned(&held), is_assigned(&new)), (true, false));
     }
-    running.shutdown().await;
 }
 
 // Promise: security/private-cache

@@ -289,7 +289,7 @@ pub fn progress(progress: &Progress) -> kinds::Progress {
 pub(super) fn mount(root: &str, state: &MountState) -> MountReport {
     let problem = state.problem.clone().map(|message| Problem { reason: Reason::Mount, message, retrying: true });
     // Whether the kernel reads cached files directly (FUSE passthrough), and if a read-only mount does not, why.
-    let (passthrough, without_passthrough) = match &state.slot.mode {
+    let (passthrough, remark) = match &state.slot.mode {
         Some(Mode::Passthrough) => (true, String::new()),
         Some(Mode::Daemon(why)) => (false, why.clone()),
         Some(Mode::ReadWrite) => (false, state.slot.awaits_replacement.clone()),
@@ -300,7 +300,7 @@ pub(super) fn mount(root: &str, state: &MountState) -> MountReport {
         root: root.to_owned(),
         process: state.slot.process,
         passthrough,
-        without_passthrough,
+        remark,
         writable: state.slot.mode == Some(Mode::ReadWrite),
         written: state.slot.written.clone(),
         unreadable: state.slot.unreadable.clone(),

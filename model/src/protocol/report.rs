@@ -453,9 +453,9 @@ pub struct MountReport {
     pub process: Option<u32>,
     /// Complete files are read by the kernel from the cache.
     pub passthrough: bool,
-    /// Why passthrough is not in use.
+    /// Why passthrough is not in use, or why the process of another protocol is not replaced yet.
     #[serde(default, skip_serializing_if = "String::is_empty")]
-    pub without_passthrough: String,
+    pub remark: String,
     /// The mount is writable; writes go to the dataset's sources.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub writable: bool,

@@ -383,7 +383,7 @@ impl ControlMessages {
         if let Some(message) =
             self.mismatch.clone().filter(|_| !matches!(ask.question, Some(Question::WhichProcess(_))))
         {
-            let problem = Problem { reason: Reason::Unsupported, message, retrying: false };
+            let problem = Problem { reason: Reason::NeedsUpgrade, message, retrying: false };
             let problem = serde_json::to_vec(&problem).unwrap_or_default().into();
             let _ = answer.send(v1::AskReply { problem, ..v1::AskReply::default() });
             return;

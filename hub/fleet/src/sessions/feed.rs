@@ -189,7 +189,6 @@ impl Queue {
             return Ok(Some(Message::Withdraw(v1::Withdraw { id, generation: revision.0 })));
         };
         let Some(resolved) = resolved else {
-            // A new leader has yet to migrate it. The change will queue it again.
             self.withheld.insert(id);
             return Ok(None);
         };
@@ -234,7 +233,7 @@ async fn resolve(objects: &Objects, kv: &KeyValue) -> Result<Option<Resolved>, O
     let work = match Work::from_json(&kv.value) {
         Ok(work) => work,
         Err(error) => {
-            tracing::warn!(key = kv.key, %error, "a stored assignment is not sent until it has been migrated");
+            tracing::error!(key = kv.key, %error, "a stored assignment cannot be read");
             return Ok(None);
         }
     };

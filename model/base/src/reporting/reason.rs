@@ -130,7 +130,6 @@ reasons! {
     VersionGone,
 
     // Faults of agents, caches and mounts.
-    AgentTooOld,
     /// No agent that could do the work answers.
     AgentUnreachable,
     /// Two programs use different protocols.

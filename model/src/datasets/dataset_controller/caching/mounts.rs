@@ -286,7 +286,7 @@ fn apply_report(status: &mut DatasetMountStatus, report: MountReport) -> (Datase
             status.reason = problem.reason;
             (phase, message)
         }
-        None if report.mounted => (DatasetMountPhase::Mounted, report.without_passthrough),
+        None if report.mounted => (DatasetMountPhase::Mounted, report.remark),
         None => (DatasetMountPhase::Mounting, String::new()),
     }
 }

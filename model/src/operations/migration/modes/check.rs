@@ -316,7 +316,7 @@ fn reader(inputs: &Inputs<'_>, copy: &DatasetCopy) -> Result<Route, String> {
     if executor.is_none() && !inputs.scope().may_use(&copy.cluster, true) {
         return Err(inputs.scope().refusal(Some(&copy.cluster)));
     }
-    let executor = executor.ok_or_else(|| format!("cluster {} is not connected", copy.cluster))?.clone();
+    let executor = executor.ok_or_else(|| route::absence(&copy.cluster, inputs.clusters))?.clone();
     Ok(Route {
         name: "check",
         executor,

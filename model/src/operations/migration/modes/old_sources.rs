@@ -61,7 +61,7 @@ pub(crate) fn begin(state: &mut State<'_>, dataset: &Dataset, versions: Option<[
         let source_cluster = source.cluster.as_deref().unwrap_or_default();
         let scope = inputs.scope();
         let why = if scope.may_use(source_cluster, true) {
-            format!("cluster {source_cluster} is not connected")
+            route::absence(source_cluster, inputs.clusters)
         } else {
             scope.refusal(source.cluster.as_deref())
         };
