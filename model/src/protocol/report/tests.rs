@@ -1,6 +1,7 @@
 //! Tests of the reports that agents send.
 
 use super::*;
+use crate::kinds::{NodeUsage, Progress};
 
 fn cache_report(node: &str, phase: CachePhase, root: &str, cached_bytes: u64) -> CacheReport {
     let nodes = vec![NodeUsage { node: node.to_owned(), ..NodeUsage::default() }];
