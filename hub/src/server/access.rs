@@ -121,7 +121,7 @@ const fn is_same(one: &[u8], other: &[u8]) -> bool {
 }
 
 /// Paths that a load balancer may call unauthenticated; they only show that the hub is up.
-const PROBES: &[&str] = &["/healthz", "/livez", "/readyz", "/version", "/version/"];
+pub(super) const PROBES: &[&str] = &["/healthz", "/livez", "/readyz", "/version", "/version/"];
 
 /// The protocol that a request is routed to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -5,16 +5,17 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use axum::body::Body;
-use axum::http::{Request, Response, StatusCode, header};
+use axum::http::{HeaderMap, Request, Response, StatusCode, header};
 use axum::response::IntoResponse as _;
 use fluvial_certs::Identity;
 use fluvial_certs::listen::{self, Answer, Authenticator, Limits, Peer, Splice};
+use fluvial_model::compatibility::{self, PROTOCOL};
 use futures::future::BoxFuture;
 use hyper::body::Incoming;
 use jiff::Timestamp;
 use tower::ServiceExt as _;
 
-use super::access::{Denial, Family, decide, hub_mismatch, is_grpc, precedes_deny_list, takes_token};
+use super::access::{Denial, Family, PROBES, decide, hub_mismatch, is_grpc, precedes_deny_list, takes_token};
 use super::services::Services;
 use super::{expired, tokens};
 use crate::access::{Bearer, Caller};
@@ -73,7 +74,7 @@ impl listen::RequestHandler for RequestHandler {
             let method = request.method().clone();
             let uri = request.uri().clone();
             let mut origin = Origin::new(&peer);
-            let response = match handler.admit(&peer, &mut origin, request).await {
+            let mut response = match handler.admit(&peer, &mut origin, request).await {
                 Ok((router, request)) => {
                     // The router consumes the request, so first take from it what the response's headers and budget
                     // need.
@@ -97,6 +98,9 @@ impl listen::RequestHandler for RequestHandler {
                 }
                 Err(refusal) => *refusal,
             };
+            if !is_grpc {
+                response.headers_mut().insert(compatibility::HEADER, header::HeaderValue::from(PROTOCOL));
+            }
             handler.services.requests.record(is_grpc, &response, started_at.elapsed());
             if Call::may_need_audit(is_grpc, &uri, &response)
                 && let Some(entry) =
@@ -136,6 +140,12 @@ impl RequestHandler {
         origin: &mut Origin,
         mut request: Request<Incoming>,
     ) -> Result<(axum::Router, Request<Incoming>), Box<Response<Body>>> {
+        if !is_grpc(request.uri().path(), request.headers())
+            && !PROBES.contains(&request.uri().path())
+            && let Some(message) = protocol_mismatch(request.headers())
+        {
+            return Err(refusal(Family::Rest, StatusCode::UPGRADE_REQUIRED, &message).into());
+        }
         // Identify the caller by certificate or else by token, and apply the access rules and the deny list.
         let peer = &self.check_expiry(peer, origin, &request)?;
         let verified_certificate = peer.verified.as_deref();
@@ -222,6 +232,18 @@ impl RequestHandler {
     }
 }
 
+/// Says which side to upgrade, if the request is from a Fluvial client with another protocol number. Other clients, such
+/// as kubectl, state no number and are served.
+fn protocol_mismatch(headers: &HeaderMap) -> Option<String> {
+    let text = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
+    // The command line and the SDK of protocol 1 state no number either. The command line has no `User-Agent`, but it
+    // asks for the hubs' addresses in every request.
+    let is_fluvial = headers.contains_key(compatibility::HEADER)
+        || text("user-agent").map_or(headers.contains_key(HUBS_HEADER), |agent| agent.starts_with("fluvial-python/"));
+    let number = compatibility::from_header(text(compatibility::HEADER));
+    compatibility::mismatch("the hub", "this client", number).filter(|_| is_fluvial)
+}
+
 fn denied(denial: &Denial) -> Box<Response<Body>> {
     let (family, code) = match denial {
         Denial::NoCertificate { family, .. } => (*family, StatusCode::UNAUTHORIZED),
@@ -240,6 +262,7 @@ fn refusal(family: Family, code: StatusCode, message: &str) -> Response<Body> {
     let (grpc, reason) = match code {
         StatusCode::UNAUTHORIZED => (tonic::Code::Unauthenticated, "Unauthorized"),
         StatusCode::FORBIDDEN => (tonic::Code::PermissionDenied, "Forbidden"),
+        StatusCode::UPGRADE_REQUIRED => (tonic::Code::FailedPrecondition, "ProtocolMismatch"),
         _ => (tonic::Code::Unavailable, "ServiceUnavailable"),
     };
     match family {
