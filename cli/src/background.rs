@@ -3,9 +3,11 @@
 //! Invariants: a process is signalled only while it holds the lock on `up.pid`, so a stale file is harmless; a fleet
 //! starts and is stopped under the lock on `start.lock`; a background process keeps no descriptor of its caller.
 
+use std::ffi::{OsStr, OsString};
 use std::fs::{self, File, Permissions, TryLockError};
 use std::io::{ErrorKind, Seek as _, SeekFrom, Write as _};
 use std::os::fd::RawFd;
+use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -156,6 +158,25 @@ pub(crate) fn running(data_dir: &Path) -> Result<Option<Pid>> {
     }
 }
 
+/// Waits until a fleet that systemd starts in a directory is running.
+pub(crate) async fn until_running(data_dir: &Path) -> Result<()> {
+    let deadline = Instant::now() + STOP_TIMEOUT;
+    while running(data_dir)?.is_none() {
+        ensure!(
+            Instant::now() < deadline,
+            "it did not start within {STOP_TIMEOUT:?}: see `journalctl --user -u fluvial`"
+        );
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+    Ok(())
+}
+
+/// Reads the NUL-terminated strings in `/proc/PID/FILE`, such as `cmdline` or `environ`.
+pub(crate) fn read_proc_strings(process: Pid, file: &str) -> Option<Vec<OsString>> {
+    let bytes = fs::read(format!("/proc/{process}/{file}")).ok()?;
+    Some(bytes.strip_suffix(&[0])?.split(|byte| *byte == 0).map(|entry| OsStr::from_bytes(entry).to_owned()).collect())
+}
+
 pub(crate) fn this_program() -> Result<Command> {
     Ok(Command::new(std::env::current_exe().context("finding this program")?))
 }
@@ -233,14 +254,14 @@ pub(crate) async fn stop(data_dir: &Path, timeout: Duration) -> Result<bool> {
     }
     let _lock = StartLock::take(data_dir).await?;
     if let Some(pid) = running(data_dir)? {
-        terminate(data_dir, pid, timeout).await?;
+        terminate(data_dir, pid, Signal::SIGTERM, timeout).await?;
     }
     Ok(true)
 }
 
-/// Stops the process of the fleet in a directory. The caller holds the start lock.
-pub(crate) async fn terminate(data_dir: &Path, pid: Pid, timeout: Duration) -> Result<()> {
-    kill(pid, Signal::SIGTERM).with_context(|| format!("stopping process {pid}"))?;
+/// Stops the process of the fleet in a directory with `signal`. The caller holds the start lock.
+pub(crate) async fn terminate(data_dir: &Path, pid: Pid, signal: Signal, timeout: Duration) -> Result<()> {
+    kill(pid, signal).with_context(|| format!("stopping process {pid}"))?;
     let deadline = Instant::now() + timeout;
     while running(data_dir)? == Some(pid) {
         ensure!(Instant::now() < deadline, "process {pid} was asked to stop but is still running after {timeout:?}");

@@ -8,6 +8,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail, ensure};
 use fluvial_client::reboot::Reboot;
 use fluvial_client::{eprintln_or_drop, output};
+use nix::unistd::Pid;
 use tokio::process::Command;
 
 use crate::background::{DEFAULT_DATA_DIR, in_home};
@@ -87,13 +88,38 @@ pub(crate) async fn enable(data_dir: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Writes the unit, with the present path of this program, and enables it unless it is enabled.
-async fn install(data_dir: &Path) -> Result<()> {
+/// Whether `process` is the one that the user's unit runs.
+pub(crate) async fn is_unit_process(process: Pid) -> bool {
+    if !unit_directory().is_ok_and(|units| units.join(UNIT).exists()) {
+        return false;
+    }
+    let shown = run_program("systemctl", &["--user", "show", "--property=MainPID", UNIT]).await;
+    shown.is_ok_and(|answer| answer.trim() == format!("MainPID={process}"))
+}
+
+/// Makes the running unit start this program the next time.
+pub(crate) async fn update_unit(data_dir: &Path) -> Result<()> {
+    write_unit(data_dir)?;
+    run_program("systemctl", &["--user", "daemon-reload"]).await.map(drop)
+}
+
+pub(crate) async fn restart_unit() -> Result<()> {
+    run_program("systemctl", &["--user", "restart", UNIT]).await.map(drop)
+}
+
+/// Writes the unit, with the present path of this program. Returns the unit's file.
+fn write_unit(data_dir: &Path) -> Result<PathBuf> {
     let program = std::env::current_exe().context("finding this program")?;
     let file = unit_directory()?.join(UNIT);
     let writing_context = || format!("writing {}", file.display());
     std::fs::create_dir_all(unit_directory()?).with_context(writing_context)?;
     std::fs::write(&file, unit_file_text(&program, data_dir)?).with_context(writing_context)?;
+    Ok(file)
+}
+
+/// Writes the unit, and enables it unless it is enabled.
+async fn install(data_dir: &Path) -> Result<()> {
+    let file = write_unit(data_dir)?;
     if !is_enabled() {
         let enabled = run_program("systemctl", &["--user", "enable", UNIT]).await;
         enabled.with_context(|| format!("{} was written, but could not be enabled", file.display()))?;
@@ -119,7 +145,7 @@ async fn lingers() -> bool {
 }
 
 /// The systemd unit that runs the fleet in `data_dir`. It restarts the fleet only on failure, so not after `fluvial
-/// down`.
+/// down`. Mount processes outlive a fleet that is killed, so that the next one can take them over.
 fn unit_file_text(program: &Path, data_dir: &Path) -> Result<String> {
     let [program, data_dir] = [program, data_dir].map(|path| path.to_str().map(quoted));
     let (program, data_dir) = program.zip(data_dir).context("systemd takes only paths in UTF-8")?;
@@ -127,7 +153,8 @@ fn unit_file_text(program: &Path, data_dir: &Path) -> Result<String> {
     let data_dir = data_dir.replace('$', "$$");
     Ok(format!(
         "[Unit]\nDescription=Fluvial's local fleet\n\n\
-         [Service]\nExecStart={program} up --purpose command --data-dir {data_dir}\nRestart=on-failure\nRestartSec=30\n\n\
+         [Service]\nExecStart={program} up --purpose command --data-dir {data_dir}\nRestart=on-failure\nRestartSec=30\n\
+         KillMode=process\n\n\
          [Install]\nWantedBy=default.target\n"
     ))
 }

@@ -11,8 +11,8 @@ mod background;
 mod boot;
 mod catalog_options;
 mod commands;
-mod earlier_fleet;
 mod local;
+mod local_upgrade;
 mod on_demand;
 mod sbom;
 
@@ -229,9 +229,12 @@ fn start_logging(command: &Command, is_service: bool) {
     tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr).with_ansi(colours).init();
 }
 
-/// Runs a command that uses the hub's API. Starts the local fleet if the command needs it, and ends a non-interactive
-/// command if that fleet stops.
+/// Runs a command that uses the hub's API. Starts or upgrades the local fleet if the command needs it, and ends a
+/// non-interactive command if that fleet stops.
 async fn run_client(kubeconfig: Option<PathBuf>, command: fluvial_client::Command) -> anyhow::Result<()> {
+    if !command.is_completion() {
+        Box::pin(local_upgrade::restart_if_outdated(kubeconfig.clone())).await?;
+    }
     let given_kubeconfig = kubeconfig.clone();
     let reboot_note = match command.lasting_work() {
         Some(reboot) if on_demand::will_use_local_fleet(kubeconfig.clone(), command.starts_fleet()) => {

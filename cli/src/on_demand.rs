@@ -17,7 +17,6 @@ use tokio::process::Command;
 use tokio::time::Instant;
 
 use crate::background::{self, DEFAULT_DATA_DIR, StartLock, in_home, resolved, running};
-use crate::earlier_fleet;
 
 pub(crate) const STOPPED: &str = "the local fleet is stopped; `fluvial up --detach` starts it again, with all its data";
 
@@ -44,17 +43,10 @@ pub(crate) async fn with_local_fleet<F: Future<Output = Result<()>>>(
         let folder = tempfile::tempdir().context("making a folder")?;
         return with_temporary_fleet(folder.path(), &StartLock::take(folder.path()).await?, run).await;
     }
-    // Use the running fleet, restart one of an earlier release, or start one.
+    // Use the running fleet, or start one.
     let lock = StartLock::take(&data_dir).await?;
     match running(&data_dir)? {
-        Some(pid) => match Box::pin(earlier_fleet::successor(pid, &data_dir)).await {
-            None => warn_of_differences(pid),
-            Some(successor) => {
-                output::aside("restarting the local fleet, which an earlier release has started");
-                background::terminate(&data_dir, pid, background::STOP_TIMEOUT).await?;
-                background::print_notes(&background::start(&data_dir, &lock, successor).await?.ready);
-            }
-        },
+        Some(pid) => warn_of_differences(pid),
         None if is_dry_run => return with_temporary_fleet(&data_dir, &lock, run).await,
         None => {
             let fleet = background::start(&data_dir, &lock, up_command(&data_dir, "command")?).await?;
@@ -129,7 +121,7 @@ pub(crate) fn will_use_local_fleet(kubeconfig: Option<PathBuf>, starts_fleet: bo
 
 /// Whether the fleet in `data_dir` runs because the user has started it with `fluvial up`, and not for a command.
 pub(crate) fn is_run_by_user(data_dir: &Path) -> bool {
-    let words = running(data_dir).ok().flatten().and_then(|fleet| earlier_fleet::read_proc_strings(fleet, "cmdline"));
+    let words = running(data_dir).ok().flatten().and_then(|fleet| background::read_proc_strings(fleet, "cmdline"));
     words.is_some_and(|words| !words.iter().any(|word| word.to_string_lossy().starts_with("--purpose")))
 }
 
@@ -194,6 +186,10 @@ fn warn_of_differences(fleet: Pid) {
     }
 }
 
+pub(crate) fn umask_of(process: Pid) -> Option<u32> {
+    fluvial_model::modes::umask_in_status(&fs::read_to_string(format!("/proc/{process}/status")).ok()?)
+}
+
 struct ProcessSettings {
     proxies: BTreeMap<String, String>,
     umask: u32,
@@ -209,7 +205,6 @@ impl ProcessSettings {
             .map(|(name, value)| (name.to_ascii_uppercase(), value.to_owned()))
             .filter(|(name, value)| PROXY_VARIABLES.contains(&name.as_str()) && !value.is_empty())
             .collect();
-        let status = fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
-        Some(Self { proxies, umask: fluvial_model::modes::umask_in_status(&status)? })
+        Some(Self { proxies, umask: umask_of(pid)? })
     }
 }

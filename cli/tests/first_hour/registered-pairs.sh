@@ -38,10 +38,11 @@ fi
 "${EARLIER:-fluvial}" dataset tag notes first
 copies() { fluvial query -o csv 'select dataset, storage, uri from homes order by 1, 2, 3'; }
 copies >before
-# The fleet of an earlier release is restarted by the first command.
+# A fleet with a lower protocol number is restarted by the first command.
 [[ $EARLIER ]] || fluvial down
 
 sync_all fluvial 2>&1 | tee said
+[[ ! $EARLIER ]] || test "$(grep -c '^note: restarting the local fleet' said)" = 1
 test "$(grep -c 'is up to date' said)" = 3
 ! grep -E 'later syncs|Copied|took over' said || exit 1
 copies | diff before -

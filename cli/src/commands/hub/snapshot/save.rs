@@ -151,14 +151,14 @@ pub(crate) async fn read_stopped_hub(
     saved
 }
 
-/// Tells the hubs that the snapshot was saved, for `fluvial status`. Older hubs keep no such record, which is not an
-/// error.
+/// Tells the hubs that the snapshot was saved, for `fluvial status`. The user may lack the right to, which is not
+/// an error.
 async fn report_saved(kubeconfig: Option<PathBuf>, contents: &Contents) -> Result<()> {
     let client = client::connect(kubeconfig).await?;
     let path = format!("{HUBS}/snapshot/saved");
     let saved = json!({ "created": contents.header.created, "revision": contents.header.revision });
     match client::write(&client, Method::POST, &path, Some((JSON, &saved))).await {
-        Err(failure) if !matches!(failure.code(), Some(403..=405)) => Err(failure.into()),
+        Err(failure) if failure.code() != Some(403) => Err(failure.into()),
         _ => Ok(()),
     }
 }
