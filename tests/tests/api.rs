@@ -9,7 +9,7 @@ pub(crate) mod gitops;
 pub(crate) mod hostile;
 pub(crate) mod identity_providers;
 pub(crate) mod kubectl;
-pub(crate) mod newer_hub;
+pub(crate) mod protocol;
 pub(crate) mod quotas;
 pub(crate) mod residency;
 pub(crate) mod rights;

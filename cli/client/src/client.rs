@@ -6,6 +6,7 @@
 mod expiry;
 mod failover;
 mod known_hubs;
+mod protocol;
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -31,6 +32,7 @@ use tower::BoxError;
 pub(crate) use self::expiry::Expiry;
 use self::failover::Failover;
 pub(crate) use self::known_hubs::KnownHubs;
+pub use self::protocol::Mismatch;
 use crate::output;
 
 /// The response timeout: the hub's longest allowed query plus network time.
@@ -57,6 +59,8 @@ pub enum Failure {
     Refused(Box<Status>),
     #[error("{what}: {why}; is it running? To use another hub: fluvial kubeconfig --set-server URL")]
     Unreachable { what: String, why: String },
+    #[error(transparent)]
+    Mismatch(Mismatch),
     #[error("the hub did not answer within {RESPONSE_TIMEOUT:?}")]
     Silent,
     #[error("the hub's response to {path} cannot be read")]
@@ -68,7 +72,7 @@ impl Failure {
     pub fn code(&self) -> Option<u16> {
         match self {
             Self::Refused(status) => Some(status.code),
-            Self::Unreachable { .. } | Self::Silent | Self::Answer { .. } => None,
+            Self::Unreachable { .. } | Self::Mismatch(_) | Self::Silent | Self::Answer { .. } => None,
         }
     }
 
@@ -85,7 +89,7 @@ impl Failure {
         match self {
             Self::Refused(status) => matches!(status.code, 429 | 503 | 504),
             Self::Unreachable { .. } | Self::Silent => true,
-            Self::Answer { .. } => false,
+            Self::Mismatch(_) | Self::Answer { .. } => false,
         }
     }
 }
@@ -93,6 +97,14 @@ impl Failure {
 /// Whether a call failed because the user lacks a permission.
 pub(crate) fn is_forbidden(error: &anyhow::Error) -> bool {
     error.downcast_ref::<Failure>().and_then(Failure::code) == Some(403)
+}
+
+/// The hub's protocol, if a call failed because it differs from this program's.
+pub fn mismatch_in(error: &anyhow::Error) -> Option<&Mismatch> {
+    match error.downcast_ref::<Failure>() {
+        Some(Failure::Mismatch(mismatch)) => Some(mismatch),
+        _ => None,
+    }
 }
 
 /// Adds `advice` to the error of a call that failed because the object exists already.
@@ -170,7 +182,7 @@ pub(crate) async fn connect_with_hubs(explicit_path: Option<PathBuf>, server: Op
 
     // Send the request even if the certificate has expired by this machine's clock, because only the hub's clock
     // counts. If the request then fails, report the expiry as the cause.
-    let version = match (get(&client, "/version", JSON).await, expiry) {
+    let version = match (get(&client, protocol::VERSION_PATH, JSON).await, expiry) {
         (Err(_), Some(Expiry { is_past: true, problem, advice })) => bail!("{problem}: {advice}"),
         (Ok(version), Some(Expiry { problem, advice, .. })) => {
             warn_once(&format!("{problem}: {advice}"));
@@ -178,7 +190,7 @@ pub(crate) async fn connect_with_hubs(explicit_path: Option<PathBuf>, server: Op
         }
         (version, _) => version?,
     };
-    if !version["gitVersion"].as_str().is_some_and(|version| version.contains("+fluvial")) {
+    if !version["gitVersion"].as_str().is_some_and(|version| version.contains(protocol::VERSION_MARK)) {
         bail!(
             "{} points at {server}, which is not a Fluvial hub (version {}): use the kubeconfig that `fluvial up`, \
              `fluvial hub init` or `fluvial user create` wrote",
@@ -201,9 +213,10 @@ fn root_cause(error: &(dyn std::error::Error + 'static)) -> String {
 /// Classifies an error of the `kube` client: a transport error means that the hub is unreachable.
 fn classify_error(path: &str, error: kube::Error) -> Failure {
     match error {
-        kube::Error::Service(error) => {
-            Failure::Unreachable { what: error.to_string(), why: root_cause(error.as_ref()) }
-        }
+        kube::Error::Service(error) => match error.downcast::<Mismatch>() {
+            Ok(mismatch) => Failure::Mismatch(*mismatch),
+            Err(error) => Failure::Unreachable { what: error.to_string(), why: root_cause(error.as_ref()) },
+        },
         error => Failure::Answer { path: path.to_owned(), source: error.into() },
     }
 }

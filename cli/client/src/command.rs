@@ -183,6 +183,11 @@ impl Command {
         matches!(self, Self::Ui(_) | Self::Watch(_) | Self::Edit(_))
     }
 
+    /// Whether the command serves the shell's completion, and so must not restart a fleet.
+    pub const fn is_completion(&self) -> bool {
+        matches!(self, Self::Completion(_) | Self::CompleteNames(_))
+    }
+
     /// Whether the command has no work or verdict besides its output, which may be long or endless.
     const fn only_prints(&self) -> bool {
         matches!(

@@ -1,13 +1,10 @@
 //! Objects of the model's kinds, typed, over the hub's API.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Mutex;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, bail};
-use fluvial_base::poison::Locked as _;
 use fluvial_kinds::resource::{KindInfo, Resource, Scope};
-use fluvial_kinds::tolerant::{self, JsonSchema, Unknown};
 use kube::Client;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -15,7 +12,6 @@ use serde_json::Value;
 use crate::args::namespace_flag;
 use crate::client::{self, JSON};
 use crate::kinds::in_path;
-use crate::output;
 use crate::wait::{self, Check};
 
 /// The API path of all objects of a kind in a namespace, or of one.
@@ -29,36 +25,20 @@ pub fn path(info: &KindInfo, namespace: &str, name: Option<&str>) -> String {
     format!("{root}/{}{namespace_part}/{}{name}", info.version, info.plural)
 }
 
-/// Decodes an object from the hub. A state that only a newer release knows causes a warning, not an error.
+/// Decodes an object from the hub.
 ///
 /// # Errors
-/// If anything else does not match the kind.
+/// If it does not match the kind.
 pub fn decode<R: Resource>(object: &Value) -> Result<R> {
-    let (read, unknown) = tolerant::object::<R>(object).context("reading the hub's response")?;
-    warn_once(&format!("{} {}: ", R::INFO.singular, output::plain(&read.meta().name)), &unknown);
-    Ok(read)
+    R::from_value(object).context("reading the hub's response")
 }
 
-/// Decodes a status or another response that is not a whole object. As in [`decode`], a value from a newer release
-/// causes only a warning.
+/// Decodes a status or another response that is not a whole object.
 ///
 /// # Errors
-/// If anything else does not match the type.
-pub(crate) fn decode_answer<T: DeserializeOwned + JsonSchema>(answer: &Value) -> Result<T> {
-    let (read, unknown) = tolerant::answer(answer).context("reading the hub's response")?;
-    warn_once("", &unknown);
-    Ok(read)
-}
-
-/// Warns of values that this release does not know. Each value is reported once, even if a command polls or lists many
-/// objects.
-fn warn_once(subject: &str, unknown: &[Unknown]) {
-    static REPORTED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
-    for unknown in unknown {
-        if REPORTED.locked().insert(unknown.value.clone()) {
-            eprintln!("warning: {subject}{unknown}: upgrade fluvial");
-        }
-    }
+/// If it does not match the type.
+pub(crate) fn decode_answer<T: DeserializeOwned>(answer: &Value) -> Result<T> {
+    T::deserialize(answer).context("reading the hub's response")
 }
 
 /// Reads an object; `None` if it does not exist.

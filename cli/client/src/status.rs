@@ -2,7 +2,6 @@
 
 use std::fmt;
 
-use fluvial_base::old_messages;
 use fluvial_kinds::field::MissingObject;
 use serde::Deserialize;
 
@@ -41,11 +40,7 @@ pub struct Cause {
 impl Cause {
     /// The kind and name of the object that the field refers to, if the fault is that no such object exists.
     pub(crate) fn missing_object(&self) -> Option<(&str, &str)> {
-        match &self.missing {
-            Some(object) => Some((&object.kind, &object.name)),
-            None if self.reason == "FieldValueNotFound" => old_messages::missing_object(&self.message),
-            None => None,
-        }
+        self.missing.as_ref().map(|object| (object.kind.as_str(), object.name.as_str()))
     }
 }
 

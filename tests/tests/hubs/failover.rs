@@ -5,6 +5,7 @@ use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::sync::mpsc;
 
+use fluvial_model::compatibility::{HEADER, PROTOCOL};
 use fluvial_tests::bed::{bed_bin, free_port};
 use fluvial_tests::federation::{Api, DEADLINE, Federation};
 use fluvial_tests::wait::wait_for;
@@ -155,7 +156,9 @@ fn a_command_passes_by_dead_hubs_behind_one_address() {
 /// Starts a stand-in for a hub that tells its version, and sends `answer` to every write before it closes the
 /// connection. Returns its URL and the request lines of the writes.
 fn failing_hub(answer: &'static str) -> (String, mpsc::Receiver<String>) {
-    const VERSION: &str = "HTTP/1.1 200 OK\r\nconnection: close\r\n\r\n{\"gitVersion\":\"v1.0.0+fluvial\"}";
+    let version = format!(
+        "HTTP/1.1 200 OK\r\n{HEADER}: {PROTOCOL}\r\nconnection: close\r\n\r\n{{\"gitVersion\":\"v1.0.0+fluvial\"}}"
+    );
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
     let (sender, writes) = mpsc::channel();
@@ -167,7 +170,7 @@ fn failing_hub(answer: &'static str) -> (String, mpsc::Receiver<String>) {
             if is_write {
                 sender.send(line).unwrap();
             }
-            let _ = client.write_all(if is_write { answer } else { VERSION }.as_bytes());
+            let _ = client.write_all(if is_write { answer } else { version.as_str() }.as_bytes());
             let _ = client.shutdown(Shutdown::Write);
             // Closing with unread input would reset the connection, and could discard the answer.
             let _ = std::io::copy(&mut client, &mut std::io::sink());

@@ -1,14 +1,16 @@
-//! Sends each request to a hub that answers.
+//! Sends each request to a hub that answers, and that uses this program's protocol.
 //!
-//! Invariant: a request is repeated at a second hub only if it is a read, or if it never reached the first hub.
+//! Invariant: a request is repeated at a second hub only if it is a read, or if the first hub cannot have carried it
+//! out.
 
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::io::ErrorKind;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use fluvial_base::compatibility::{self, PROTOCOL};
 use fluvial_base::poison::Locked as _;
-use http::{HeaderValue, Method, Request, Response, StatusCode};
+use http::{HeaderValue, Method, Request, Response, StatusCode, Uri};
 use kube::client::{Body, ClientBuilder};
 use kube::{Client, Config};
 use thiserror::Error;
@@ -16,6 +18,7 @@ use tokio::time::Instant;
 use tower::BoxError;
 
 use super::known_hubs::KnownHubs;
+use super::protocol::{self, Mismatch, VERSION_PATH};
 
 /// The header with which a request asks for the addresses of the fleet's hubs, and in which the response lists them.
 const HUBS_HEADER: &str = "fluvial-hubs";
@@ -57,6 +60,8 @@ struct State {
     /// Whether the last response came only after the switch to [`SLOW_CONNECT_TIMEOUT`]. The next request then starts
     /// with that timeout.
     is_slow: bool,
+    /// The URL whose hub has last stated this program's protocol number.
+    matching: Option<String>,
     clients: HashMap<ClientKey, Client>,
 }
 
@@ -71,8 +76,14 @@ struct ClientKey {
 impl Failover {
     pub(crate) fn new(config: Config, hubs: KnownHubs) -> Result<Self, BoxError> {
         let current = hubs.server.clone();
-        let state =
-            State { hubs, current: current.clone(), reported: HashSet::new(), is_slow: false, clients: HashMap::new() };
+        let state = State {
+            hubs,
+            current: current.clone(),
+            reported: HashSet::new(),
+            is_slow: false,
+            matching: None,
+            clients: HashMap::new(),
+        };
         let failover = Self { config: Arc::new(config), state: Arc::new(Mutex::new(state)) };
         // Build the first client now, so that an unusable configuration fails here and not at the first request.
         let uses_long_timeout = false;
@@ -125,6 +136,7 @@ impl Failover {
     async fn send(self, request: Request<Body>) -> Result<Response<Body>, BoxError> {
         let (mut head, body) = request.into_parts();
         head.headers.insert(HUBS_HEADER, HeaderValue::from_static("?"));
+        head.headers.insert(compatibility::HEADER, HeaderValue::from(PROTOCOL));
         let body = body.collect_bytes().await?;
         // An SQL query is sent with POST, but changes nothing.
         let is_read = head.method == Method::GET || head.uri.path() == "/apis/fluvial.io/v1alpha1/query";
@@ -140,26 +152,53 @@ impl Failover {
         // that picks another hub next time.
         let mut retry_queue: VecDeque<usize> = (1..urls.len()).chain([0]).collect();
         let mut uses_long_timeout = self.state().is_slow;
+        let mut probed_index = None;
+        let mut last_mismatch: Option<Mismatch> = None;
         loop {
             let url = &urls[index];
             let client = self.client_for(url, uses_long_timeout)?;
             let pause = tokio::time::sleep(PAUSE);
-            let source: BoxError = match client.send(Request::from_parts(head.clone(), body.clone().into())).await {
-                Ok(response) => {
-                    if *url != urls[0] && self.state().reported.insert(urls[0].clone()) {
-                        eprintln!("warning: the hub at {} does not answer; using {url}", urls[0]);
+            // A hub of protocol 1 would carry out a write, so first ask an untried hub for its version.
+            let is_probe = !is_read && probed_index != Some(index) && self.state().matching.as_ref() != Some(url);
+            let mut request = Request::from_parts(head.clone(), Body::from(body.clone()));
+            if is_probe {
+                request = Request::new(Body::empty());
+                *request.uri_mut() = Uri::from_static(VERSION_PATH);
+            }
+            let path = request.uri().path().to_owned();
+            let only_reads = is_read || is_probe;
+            let source: BoxError = match client.send(request).await {
+                Ok(response) => match protocol::check(url, &path, only_reads, response).await? {
+                    Ok(_) if is_probe => {
+                        probed_index = Some(index);
+                        continue;
                     }
-                    self.state().is_slow = uses_long_timeout;
-                    self.record_response(url, &urls[(index + 1) % urls.len()], &response);
-                    return Ok(response);
-                }
+                    Ok(response) => {
+                        if *url != urls[0] && self.state().reported.insert(urls[0].clone()) {
+                            match &last_mismatch {
+                                Some(mismatch) => eprintln!("warning: {mismatch}; using {url}"),
+                                None => eprintln!("warning: the hub at {} does not answer; using {url}", urls[0]),
+                            }
+                        }
+                        self.state().is_slow = uses_long_timeout;
+                        self.record_response(url, &urls[(index + 1) % urls.len()], &response);
+                        return Ok(response);
+                    }
+                    Err(mismatch) => {
+                        self.forget(url);
+                        let Some(next) = retry_queue.pop_front() else { return Err(mismatch.into()) };
+                        last_mismatch = Some(mismatch);
+                        index = next;
+                        continue;
+                    }
+                },
                 Err(kube::Error::Service(error)) => error,
                 Err(error) => error.into(),
             };
 
             // The attempt failed. A write that failed after connecting may have been applied, so it is not repeated.
             let http_error = source.downcast_ref::<hyper_util::client::legacy::Error>();
-            if !is_read && http_error.is_some_and(|error| !error.is_connect()) {
+            if !only_reads && http_error.is_some_and(|error| !error.is_connect()) {
                 return Err(Unreachable::Broken { url: url.clone(), source }.into());
             }
             // An error from outside HTTP, such as a credential plugin's, would be the same at every hub, so give up.
@@ -175,13 +214,25 @@ impl Failover {
             }
             match retry_queue.pop_front() {
                 Some(next) if started_at.elapsed() < LAST_ATTEMPT => index = next,
-                _ => return Err(Unreachable::All { urls, source }.into()),
+                _ => {
+                    return Err(match last_mismatch {
+                        Some(mismatch) => mismatch.into(),
+                        None => Unreachable::All { urls, source }.into(),
+                    });
+                }
             }
             uses_long_timeout = started_at.elapsed() > SLOW_AFTER;
             if uses_long_timeout && self.state().reported.insert(urls[index].clone()) {
                 eprintln!("warning: the hub at {} does not answer; still trying", urls[index]);
             }
         }
+    }
+
+    /// Drops the connections to a hub of another protocol, because a new one may reach another hub behind `url`.
+    fn forget(&self, url: &str) {
+        let mut state = self.state();
+        state.matching = None;
+        state.clients.retain(|key, _| key.url != url);
     }
 
     /// Records a hub's response, and learns the addresses in it. Later requests stay with this hub, unless it answered
@@ -193,6 +244,9 @@ impl Failover {
         if may_be_cut_off {
             // Drop the connections to this address, because a new connection may reach another hub behind it.
             state.clients.retain(|key, _| key.url != url);
+        }
+        if response.headers().contains_key(compatibility::HEADER) {
+            state.matching = Some(url.to_owned());
         }
         if let Some(addresses) = response.headers().get(HUBS_HEADER).and_then(|value| value.to_str().ok()) {
             state.hubs.learn(addresses);

@@ -358,10 +358,10 @@ pub(crate) fn complete(name: &str, status: &CommonStatus) -> Result<()> {
     if status.phase == OperationPhase::Complete || status.reason == Reason::Following {
         return Ok(());
     }
-    if status.phase_text() == OperationPhase::Failed.as_str() {
+    if status.phase == OperationPhase::Failed {
         bail!("{}: {}", status.reason, status.message);
     }
-    bail!("operation \"{name}\" is {}: {}: {}", status.phase_text(), status.reason, status.message)
+    bail!("operation \"{name}\" is {}: {}: {}", status.phase.as_str(), status.reason, status.message)
 }
 
 fn still_running_message(namespace: &str, name: &str, why: &str) -> String {
@@ -474,23 +474,15 @@ pub(crate) fn path(info: &KindInfo, namespace: &str, name: &str) -> Result<Strin
     Ok(objects::path(info, namespace, Some(in_path("operation", name)?)))
 }
 
-/// Decodes the status fields that all kinds of operation share, and maps a phase from a newer release to a known one.
+/// Decodes the status fields that all kinds of operation share.
 fn common_status(status: &Value) -> Result<CommonStatus> {
-    let OperationStatus { phase, reason, message, progress, finished_time, problem, .. } =
-        objects::decode_answer(status)?;
+    let OperationStatus { phase, reason, message, progress, problem, .. } = objects::decode_answer(status)?;
     // While the operation waits to retry, its message may not mention the problem, so show the problem instead.
     let message = match problem.filter(|problem| !phase.is_final() && !message.contains(&problem.message)) {
         Some(problem) => format!("{}: {}", problem.reason, problem.message),
         None => message,
     };
-    let unknown_phase = status["phase"].as_str().filter(|text| !text.is_empty() && *text != phase.as_str());
-    let phase = match (unknown_phase, finished_time) {
-        (None, _) => phase,
-        (Some(_), None) => OperationPhase::Executing,
-        // The operation has ended in a phase that this release does not know. Only Complete counts as a success.
-        (Some(_), Some(_)) => OperationPhase::Failed,
-    };
-    Ok(CommonStatus { phase, unknown_phase: unknown_phase.map(output::plain), reason, message, progress })
+    Ok(CommonStatus { phase, reason, message, progress })
 }
 
 #[cfg(test)]

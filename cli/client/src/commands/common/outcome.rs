@@ -338,18 +338,8 @@ pub(crate) fn causes(reports: &[&Summary], max_lines: usize) -> (Vec<Line>, bool
             Line::new(if is_failure { Tone::Bad } else { Tone::Plain }, format!("  {}", shortened(cause)))
         }));
     }
-    match lines.last_mut() {
-        Some(last) if unlisted_files > 0 => {
-            last.text += &format!(" (and {} more for other causes)", output::number(unlisted_files));
-        }
-        // An agent of an earlier release does not group its report by cause, so show only the totals.
-        None => lines.extend(
-            reports
-                .iter()
-                .filter(|report| report.failed + report.left_out > 0)
-                .map(|report| Line::plain(format!("  {}", report.line()))),
-        ),
-        Some(_) => {}
+    if let Some(last) = lines.last_mut().filter(|_| unlisted_files > 0) {
+        last.text += &format!(" (and {} more for other causes)", output::number(unlisted_files));
     }
     (lines, names_every_file && unlisted_files == 0)
 }
@@ -412,12 +402,5 @@ mod tests {
         assert_eq!(lines(status.clone()), [""; 0]);
         status["account"] = json!({ "source": 1, "copied": 1 });
         assert_eq!(lines(status), ["Copied and verified 1 file (0 B) in 3.0 s."]);
-    }
-
-    #[test]
-    fn the_report_of_an_earlier_agent_gives_one_line() {
-        let report = json!({ "leftOut": 2, "reasons": { "Unsupported": 2 }, "examples": ["\"a\" (it is a fifo)"] });
-        let lines = lines(json!({ "phase": "Complete", "message": "done", "report": report }));
-        assert_eq!(lines[1], "  2 left out, such as \"a\" (it is a fifo)");
     }
 }

@@ -23,19 +23,9 @@ const PATIENCE: Duration = Duration::from_secs(3);
 #[derive(Debug, Clone, Default)]
 pub(crate) struct CommonStatus {
     pub phase: OperationPhase,
-    /// The phase, if it is from a newer release and unknown to this one. `phase` then only says whether the operation
-    /// has ended.
-    pub unknown_phase: Option<String>,
     pub reason: Reason,
     pub message: String,
     pub progress: Done,
-}
-
-impl CommonStatus {
-    /// The phase as the hub calls it.
-    pub(crate) fn phase_text(&self) -> &str {
-        self.unknown_phase.as_deref().unwrap_or(self.phase.as_str())
-    }
 }
 
 /// A progress display.
@@ -142,7 +132,7 @@ fn activity(status: &CommonStatus) -> &str {
         (Reason::Planning, _) => "Comparing",
         (Reason::CuttingOver, _) => "Finishing",
         (Reason::Unset, OperationPhase::Pending) => "Preparing",
-        (Reason::Unset, _) => status.phase_text(),
+        (Reason::Unset, _) => status.phase.as_str(),
         (reason, _) => reason.as_str(),
     }
 }

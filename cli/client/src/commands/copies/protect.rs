@@ -248,8 +248,6 @@ async fn apply_locations(client: &Client, namespace: &str, arguments: &Arguments
 
 /// Creates or changes a rule for named datasets and Storages, and retries if the rule changes concurrently. A dry run
 /// only fetches the plan.
-///
-/// This uses only the API for CopyRules, so it also works with hubs of earlier releases.
 async fn apply_names(client: &Client, namespace: &str, arguments: &Arguments) -> Result<Applied> {
     const ATTEMPTS: usize = 8;
     ensure!(

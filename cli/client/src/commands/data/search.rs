@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use anyhow::{Result, bail};
+use anyhow::Result;
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
 use serde_json::{Value, json};
@@ -51,12 +51,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
         arguments.all_versions.then_some(("allVersions", "true")),
     ];
     let url = client::with_query("/apis/fluvial.io/v1alpha1/search", options.into_iter().flatten());
-    let answer = match client::get(&client, &url, JSON).await {
-        Err(failure) if failure.is_not_found() => {
-            bail!("the hub is too old for this search: upgrade it, or use `fluvial query`")
-        }
-        answer => answer?,
-    };
+    let answer = client::get(&client, &url, JSON).await?;
     let rows_of = |list: &str| answer[list].as_array().map_or(&[][..], Vec::as_slice);
     for (truncation_flag, noun) in [("moreDatasets", "datasets"), ("moreFiles", "files")] {
         if answer[truncation_flag] == true {

@@ -5,7 +5,7 @@ mod drain;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result};
 use clap::{Args, Subcommand};
 use fluvial_kinds::kinds::cluster::REQUESTED_BY;
 use fluvial_kinds::kinds::{CacheLocation, Cluster, Storage};
@@ -131,11 +131,20 @@ pub(crate) async fn only(client: &Client) -> Result<String> {
 async fn approve(client: &Client, name: &str) -> Result<()> {
     let patch = json!({ "spec": { "approval": "Approved" } });
     let cluster = client::write(client, Method::PATCH, &path(name)?, Some((MERGE_PATCH, &patch))).await?;
-    ensure!(cluster["spec"]["approval"] == "Approved", "this hub is too old to approve clusters: upgrade it");
     output::print(&match cluster["metadata"]["annotations"][REQUESTED_BY].as_str() {
         Some(by) => format!("cluster \"{name}\" is approved, as requested with {}", output::plain(by)),
         None => format!("cluster \"{name}\" is approved; if no agent has that name yet, the first that asks gets it"),
     })
+}
+
+/// Says which side to upgrade for a cluster in the state `NeedsUpgrade`, in the words of its condition `Ready`.
+pub(super) async fn needed_upgrade(client: &Client, name: &str) -> String {
+    let path = crate::objects::path(&Cluster::INFO, "", Some(name));
+    // A user who sees the cluster's state may still lack the right to read the object.
+    let cluster = client::get(client, &path, client::JSON).await.unwrap_or_default();
+    let ready = cluster["status"]["conditions"].as_array().into_iter().flatten().find(|it| it["type"] == "Ready");
+    let message = ready.and_then(|ready| ready["message"].as_str());
+    output::plain(message.unwrap_or("its agent and the hub use different protocols"))
 }
 
 /// The clusters whose agents have asked to join and wait for approval, as rows for `fluvial status`. At most 20 are

@@ -105,6 +105,10 @@ async fn examine(client: &Client, selected_clusters: &[String], examination: &mu
     clusters.retain(|cluster| {
         selected_clusters.is_empty() || selected_clusters.iter().any(|name| cluster["name"] == name.as_str())
     });
+    for cluster in clusters.iter().filter(|cluster| cluster["state"] == "NeedsUpgrade") {
+        let name = output::cell(&cluster["name"]);
+        examination.needs_upgrade(&name, super::cluster::needed_upgrade(client, &name).await);
+    }
     for name in selected_clusters.iter().filter(|name| !clusters.iter().any(|cluster| cluster["name"] == name.as_str()))
     {
         let problem = "there is no such cluster".to_owned();

@@ -41,7 +41,7 @@ pub enum Command {
     /// Rotate a shared key without downtime.
     Rotate(keys::Rotate),
     /// Remove a hub permanently and revoke its certificates.
-    #[command(alias = "leave", visible_alias = "delete")]
+    #[command(visible_alias = "delete")]
     Remove {
         /// Its id or name, as `members` shows them.
         id: String,
@@ -69,7 +69,7 @@ async fn dispatch(kubeconfig: Option<PathBuf>, command: Command) -> Result<()> {
         }
         Command::Pin => {
             let list = client::get(&client::connect(kubeconfig).await?, HUBS, JSON).await?;
-            output::print(list["pin"].as_str().context("this hub is too old to tell its pin: upgrade it")?)
+            output::print(list["pin"].as_str().context("the hub's response has no pin")?)
         }
         Command::Keys { output } => keys::list(&client::connect(kubeconfig).await?, output).await,
         Command::Rotate(arguments) => keys::rotate(&client::connect(kubeconfig).await?, &arguments).await,

@@ -1,8 +1,7 @@
 //! The risks to the data that `fluvial status` and `fluvial doctor` list, such as unreachable Storages and failing
 //! schedules.
 //!
-//! Invariant: everything comes from SQL queries, so users see only what they may list. A list whose columns an older
-//! hub lacks is left out.
+//! Invariant: everything comes from SQL queries, so users see only what they may list.
 
 use anyhow::{Context as _, Result};
 use fluvial_kinds::catalog::attention;
@@ -108,15 +107,6 @@ pub(crate) async fn first_rows(client: &Client, sql: &str, consistency: &str) ->
     serde_json::from_slice(&answer).context("reading the hub's response")
 }
 
-/// Runs a query like [`first_rows`]. Returns `None` if the hub rejects it (400), as an older hub does that lacks one of
-/// its tables or columns.
-pub(crate) async fn if_known(client: &Client, sql: &str, consistency: &str) -> Result<Option<Vec<Value>>> {
-    match first_rows(client, sql, consistency).await {
-        Err(error) if error.downcast_ref().and_then(Failure::code) == Some(400) => Ok(None),
-        rows => rows.map(Some),
-    }
-}
-
 /// The time of the last successful backup, check or hub snapshot.
 pub(crate) struct LastSuccess {
     pub key: &'static str,
@@ -135,13 +125,9 @@ pub(crate) async fn last_successes(client: &Client, sees_hubs: bool, consistency
     }
     let mut successes = Vec::new();
     for (key, what, sql) in queries {
-        if let Some(rows) = if_known(client, sql, consistency).await? {
-            successes.push(LastSuccess {
-                key,
-                what,
-                time: rows.first().and_then(|row| row["time"].as_str()?.parse().ok()),
-            });
-        }
+        let rows = first_rows(client, sql, consistency).await?;
+        let time = rows.first().and_then(|row| row["time"].as_str()?.parse().ok());
+        successes.push(LastSuccess { key, what, time });
     }
     Ok(successes)
 }

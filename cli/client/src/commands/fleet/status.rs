@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use anyhow::{Result, anyhow, bail};
 use clap::Args;
+use fluvial_base::compatibility::PROTOCOL;
 use fluvial_base::health::Room;
 use fluvial_kinds::catalog::attention;
 use fluvial_kinds::kinds::BackupRepository;
@@ -55,12 +56,17 @@ const LATEST_FAILURE: &str = "and not exists (select 1 from operations again whe
     and o.kind != 'DataProcess')";
 
 /// The key in the JSON output, the title, and the query of each section.
-const SECTIONS: [(&str, &str, &str); 9] = [
+const SECTIONS: [(&str, &str, &str); 10] = [
     (
         "clusters",
         "Clusters",
         "select name, state, used_bytes, capacity_bytes, 100.0 * used_bytes / capacity_bytes as full_percent \
          from clusters order by state = 'Ready', full_percent desc, name",
+    ),
+    (
+        "upgrades",
+        "Clusters that wait for an upgrade",
+        "select name, '' as reason from clusters where state = 'NeedsUpgrade' order by name",
     ),
     (
         "storages",
@@ -76,7 +82,8 @@ const SECTIONS: [(&str, &str, &str); 9] = [
         "running",
         "Running and waiting operations",
         "select namespace, name, kind, phase, \
-         case when kind != 'DataProcess' then 100.0 * bytes_done / bytes_total end as done_percent, message as reason \
+         case when kind != 'DataProcess' then 100.0 * bytes_done / bytes_total end as done_percent, \
+         coalesce(problem, message) as reason \
          from operations where phase in ('Executing', 'Paused', 'Pending') \
          and not (kind = 'DataMigrate' and phase = 'Pending' and (namespace, name) in (select namespace, name from syncs)) \
          order by phase, started_at desc",
@@ -84,7 +91,8 @@ const SECTIONS: [(&str, &str, &str); 9] = [
     (
         "syncs",
         "Syncs that follow their source",
-        "select namespace, name, dataset, storage, lag_seconds, message as reason from syncs order by lag_seconds desc",
+        "select namespace, name, dataset, storage, lag_seconds, coalesce(problem, message) as reason \
+         from syncs order by lag_seconds desc",
     ),
     (
         "failed",
@@ -182,7 +190,7 @@ async fn gather(
     add_section("disks", "Hubs that are low on space", low_disks(&hub_listing), "");
 
     // Add the sections about data, work and clusters.
-    let copies = risks::if_known(&client, COPIES, CONSISTENCY).await?.unwrap_or_default();
+    let copies = risks::first_rows(&client, COPIES, CONSISTENCY).await?;
     let copies_advice = if copies.len() > MAX_ROWS {
         "To list all: `fluvial query 'select dataset, uri, state, current from copies'`"
     } else {
@@ -209,7 +217,7 @@ async fn gather(
     // Add a section for each kind of risk, with its advice.
     for risk in risks::lists() {
         let sql = if is_for_people { risk.sql_for_people() } else { risk.sql.clone() };
-        let rows = risks::if_known(&client, &sql, CONSISTENCY).await?.unwrap_or_default();
+        let rows = risks::first_rows(&client, &sql, CONSISTENCY).await?;
         let list_all_hint = if rows.len() > MAX_ROWS {
             format!("\nTo list all: fluvial query \"{}\"", risk.sql)
         } else {
@@ -222,15 +230,7 @@ async fn gather(
 
 /// Fetches the rows of the section `key`, whose basic query is `sql`. `is_for_people` is true for table output.
 async fn section_rows(client: &Client, key: &str, sql: &str, is_for_people: bool) -> Result<Vec<Value>> {
-    // Try the better query first, and fall back to the plain one if the hub is too old for it.
-    let newer = match with_newer_columns(key, sql, is_for_people) {
-        Some(sql) => risks::if_known(client, &sql, CONSISTENCY).await?,
-        None => None,
-    };
-    let mut rows = match newer {
-        Some(rows) => rows,
-        None => risks::first_rows(client, sql, CONSISTENCY).await?,
-    };
+    let mut rows = risks::first_rows(client, &section_query(key, sql, is_for_people), CONSISTENCY).await?;
     // The reason why a dataset is not listed comes from its scan, and is fetched for each row.
     if key == "unlisted" {
         for row in &mut rows {
@@ -238,24 +238,25 @@ async fn section_rows(client: &Client, key: &str, sql: &str, is_for_people: bool
             row["reason"] = json!(problem);
         }
     }
+    if key == "upgrades" {
+        for row in &mut rows {
+            let reason = super::cluster::needed_upgrade(client, &output::cell(&row["name"])).await;
+            row["reason"] = json!(reason);
+        }
+    }
     Ok(rows)
 }
 
-/// Rewrites a section's query to use columns that older hubs lack. Returns `None` for a section that needs no rewrite.
-///
-/// The new query prefers an operation's problem to its message, and hides failures that have been resolved.
-/// `is_for_people` also uses the user's word for the kind, and keeps only the latest of repeated failures.
-fn with_newer_columns(key: &str, sql: &str, is_for_people: bool) -> Option<String> {
+/// Completes a section's query, so that it hides failures that have been resolved. `is_for_people` also uses the user's
+/// word for an operation's kind, and keeps only the latest of repeated failures.
+fn section_query(key: &str, sql: &str, is_for_people: bool) -> String {
     let sql =
         if is_for_people { sql.replace("name, kind,", &format!("name, {WORK} as kind,")) } else { sql.to_owned() };
-    let only_latest = if is_for_people { LATEST_FAILURE } else { "" };
-    match key {
-        "running" | "syncs" => Some(sql.replace("message as reason", "coalesce(problem, message) as reason")),
-        "failed" => Some(
-            sql.replace("where phase = 'Failed'", &format!("o where {} {only_latest}", attention::UNRESOLVED_FAILURE)),
-        ),
-        _ => None,
+    if key != "failed" {
+        return sql;
     }
+    let only_latest = if is_for_people { LATEST_FAILURE } else { "" };
+    sql.replace("where phase = 'Failed'", &format!("o where {} {only_latest}", attention::UNRESOLVED_FAILURE))
 }
 
 /// What the hubs report about themselves. Null for a user who may not list them.
@@ -290,12 +291,20 @@ async fn hub_rows(list: &Value, kubeconfig: &Option<PathBuf>) -> Vec<Value> {
     futures::future::join_all(list["items"].as_array().into_iter().flatten().map(|hub| Box::pin(check(hub)))).await
 }
 
-/// Connects to the hub at `address` and asks for its readiness. Returns `Ready`, `NotReady` or `Unreachable`.
+/// Connects to the hub at `address` and asks for its readiness. Returns `Ready`, `NotReady` or `Unreachable`, or
+/// `NeedsUpgrade` or `Newer` if its protocol number is lower or higher than this program's.
 async fn probe_hub(kubeconfig: &Option<PathBuf>, address: &Value) -> &'static str {
     let server = format!("https://{}", output::cell(address));
-    let Ok(Ok(client)) = tokio::time::timeout(HUB_TIMEOUT, client::connect_to(kubeconfig.clone(), Some(&server))).await
-    else {
-        return "Unreachable";
+    let client = match tokio::time::timeout(HUB_TIMEOUT, client::connect_to(kubeconfig.clone(), Some(&server))).await {
+        Ok(Ok(client)) => client,
+        Ok(Err(error)) => {
+            return match client::mismatch_in(&error) {
+                Some(mismatch) if mismatch.number < PROTOCOL => "NeedsUpgrade",
+                Some(_) => "Newer",
+                None => "Unreachable",
+            };
+        }
+        Err(_) => return "Unreachable",
     };
     let call = client::Call { method: http::Method::GET, path: "/readyz", content: None, accept: "*/*" };
     let ready = tokio::time::timeout(HUB_TIMEOUT, client::bytes(&client, call)).await;
@@ -305,7 +314,15 @@ async fn probe_hub(kubeconfig: &Option<PathBuf>, address: &Value) -> &'static st
 /// Waits until all hubs are ready and have a vote, and there are at least `count` of them.
 async fn wait_for_hubs(kubeconfig: &Option<PathBuf>, count: usize, timeout: Duration) -> Result<()> {
     let ended = wait::until(timeout, async |_| {
-        let list = hub_list(&client::connect(kubeconfig.clone()).await?).await?;
+        let list = match client::connect(kubeconfig.clone()).await {
+            Ok(client) => hub_list(&client).await,
+            Err(error) => Err(error),
+        };
+        let list = match list {
+            // The hubs may be in the middle of an upgrade.
+            Err(error) if client::mismatch_in(&error).is_some() => return Ok(Check::Waiting(error.to_string())),
+            list => list?,
+        };
         let hubs = hub_rows(&list, kubeconfig).await;
         let ready = hubs.iter().filter(|hub| hub["state"] == "Ready" && hub["role"] != "learner").count();
         let wanted = hubs.len().max(count);

@@ -72,8 +72,7 @@ pub(crate) async fn show(client: &Client, kind: &str, namespace: &str, name: &st
     }
     let summary = match kind.kind.as_str() {
         "Dataset" => {
-            // A hub of an earlier release serves no front page for a dataset, so ignore an error and show the rest of
-            // the summary.
+            // The rest of the summary is shown even if the front page cannot be read.
             let about = Box::pin(front_page::get(client, namespace, name, &[front_page::WAIT])).await.ok();
             Some(dataset::summary(&objects::decode(&object)?, about.as_deref(), &flag))
         }

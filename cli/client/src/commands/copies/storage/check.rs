@@ -40,7 +40,7 @@ pub(super) struct Answer {
     /// `None` if the check could not be made.
     pub(super) writable: Option<bool>,
     pub(super) message: String,
-    /// The result of each call, kept as raw JSON because a newer agent may report outcomes that are unknown here.
+    /// The result of each call.
     calls: Vec<Value>,
     left_behind: Vec<String>,
     #[serde(skip_serializing)]
@@ -110,10 +110,7 @@ pub(super) async fn run(client: &Client, Check { name, cluster, output: form }: 
 /// Prints a table with one row for each call that each cluster has tried.
 fn print_calls(answers: &[Answer]) -> Result<()> {
     let mut rows = Vec::new();
-    for Answer { cluster, writable, calls, .. } in answers {
-        if *writable == Some(true) && calls.is_empty() {
-            eprintln!("warning: cluster \"{cluster}\" only wrote and deleted a file: upgrade its agent and the hubs");
-        }
+    for Answer { cluster, calls, .. } in answers {
         for call in calls {
             let text = |field: &str| output::plain(call[field].as_str().unwrap_or_default());
             let detail =

@@ -50,7 +50,7 @@ pub(super) async fn run(client: &Client, Set { name, cluster, options }: Set) ->
         }
     }
 
-    // Choose the Secret's namespace. A Secret that an earlier release put in `OLD_NAMESPACE` is updated in place,
+    // Choose the Secret's namespace. A Secret that is stored in `OLD_NAMESPACE` is updated in place,
     // because other objects may refer to it too.
     let mut references = storage.spec.encrypt_options;
     let old_secret = secret_of(OLD_NAMESPACE, &name, BTreeMap::new());

@@ -276,7 +276,7 @@ fn version_notes(info: &VersionInfo) -> String {
 /// Formats the hub's list of versions as a table. Also prints the warnings about untagged versions to stderr.
 fn version_table(answer: &Value) -> Result<String> {
     let versions: Vec<VersionInfo> = objects::decode_answer(answer)?;
-    let row = |(index, info): (usize, &VersionInfo)| {
+    let row = |info: &VersionInfo| {
         let version = &info.version;
         vec![
             version.number.to_string(),
@@ -284,8 +284,7 @@ fn version_table(answer: &Value) -> Result<String> {
             format!("{:.12}", version.root),
             version.files.to_string(),
             output::bytes(version.bytes),
-            // Prefer the hub's own word, since a newer hub may report a cause that this release does not know.
-            output::plain(answer[index]["cause"].as_str().unwrap_or(version.cause.as_str())),
+            version.cause.as_str().to_owned(),
             or_dash(version.tags.join(",")),
             copies_of(info),
             version_notes(info),
@@ -294,7 +293,7 @@ fn version_table(answer: &Value) -> Result<String> {
     let headings = ["VERSION", "TIME", "ROOT", "FILES", "SIZE", "CAUSE", "TAGS", "COPIES", "NOTE"];
     let untagged = versions.iter().filter(|info| info.version.tags.is_empty());
     untagged.filter_map(|info| info.warning.as_ref()).for_each(|why| eprintln!("warning: {}", output::plain(why)));
-    Ok(output::table(&headings.map(str::to_owned), versions.iter().enumerate().map(row).collect(), &[3, 4]))
+    Ok(output::table(&headings.map(str::to_owned), versions.iter().map(row).collect(), &[3, 4]))
 }
 
 /// The line below the table of versions that says how much space earlier versions take in each Storage; empty if they

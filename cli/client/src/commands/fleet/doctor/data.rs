@@ -19,7 +19,7 @@ const CONSISTENCY: &str = "stale";
 pub(super) async fn findings(client: &Client, sees_hubs: bool) -> Result<Vec<Finding>> {
     let mut findings = Vec::new();
     for risk in risks::lists() {
-        let rows = risks::if_known(client, &risk.sql, CONSISTENCY).await?.unwrap_or_default();
+        let rows = risks::first_rows(client, &risk.sql, CONSISTENCY).await?;
         findings.extend(risk_findings(&risk, &rows));
     }
     let successes = risks::last_successes(client, sees_hubs, CONSISTENCY).await?;

@@ -83,11 +83,10 @@ impl Examination {
                     );
                     self.unchecked(Error, &name, "it is not ready".to_owned(), &advice);
                 }
-                Some("Unreachable") => {
+                _ => {
                     let advice = format!("start it, or replace it: `fluvial hub remove {name}`");
                     self.unchecked(Error, &name, format!("the other hubs do not reach it at {address}"), &advice);
                 }
-                _ => self.add(Warning, &name, "version", "it is too old to be checked".to_owned(), "upgrade it"),
             }
             if let Some(lag) = hub["lag"].as_u64().filter(|lag| *lag > LAG) {
                 self.add(
@@ -100,6 +99,12 @@ impl Examination {
             }
         }
         self.answers.insert("hubs".to_owned(), list);
+    }
+
+    /// Adds the finding that a cluster's agent uses another protocol than the hub.
+    pub(super) fn needs_upgrade(&mut self, name: &str, problem: String) {
+        let advice = "until then it keeps its caches and mounts, and gets no new work";
+        self.add(Error, &format!("cluster {name}"), "version", problem, advice);
     }
 
     /// Adds the findings about a cluster's agent and nodes from its `health`, or the reason why they could not be
@@ -120,6 +125,8 @@ impl Examination {
                 let advice = "start its agent, or approve it if `fluvial status` lists it as waiting";
                 self.unchecked(Warning, &subject, "its agent has never connected".to_owned(), advice);
             }
+            // `needs_upgrade` has the finding.
+            (_, "NeedsUpgrade") => {}
             (_, "Leaving") => self.unchecked(Note, &subject, "it is being removed".to_owned(), "wait for that"),
             (_, "Ready") => {
                 self.unchecked(Warning, &subject, cell(&health["problem"]), "see its agent's log and version")
@@ -129,12 +136,6 @@ impl Examination {
                     "check that its agent runs, and its log; if it is gone for good, `fluvial cluster remove` it";
                 self.unchecked(Error, &subject, format!("it is {state}: {}", cell(&health["problem"])), advice);
             }
-        }
-        let missing_features: Vec<String> =
-            health["missingFeatures"].as_array().into_iter().flatten().map(cell).collect();
-        if state == "Ready" && !missing_features.is_empty() {
-            let problem = format!("its agent is older than the hub, and lacks {}", missing_features.join(", "));
-            self.add(Warning, &subject, "version", problem, "upgrade it: work that needs these features waits");
         }
         self.answers.insert(subject, health);
     }

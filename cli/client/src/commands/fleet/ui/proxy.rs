@@ -57,10 +57,9 @@ async fn answer(State(proxy): State<Arc<Proxy>>, request: Request) -> Response {
         (&Method::GET, "/ui/config") => Json(json!({ "local": true, "providers": [] })).into_response(),
         (&Method::POST, "/ui/session") => proxy.sign_in(&body),
         (&Method::GET, path) if is_page_file(path) => match proxy.forward(&request, Vec::new()).await {
-            answer if path == "/ui/" && answer.status().is_client_error() => failure(
-                answer.status(),
-                "the hub refused: your credential has ended, or it is too old to have the page",
-            ),
+            answer if path == "/ui/" && answer.status().is_client_error() => {
+                failure(answer.status(), "the hub refused: your credential has ended")
+            }
             answer => answer,
         },
         _ if proxy.is_signed_in(&request.headers) => proxy.forward(&request, body.into()).await,

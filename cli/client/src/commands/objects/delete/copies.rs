@@ -10,7 +10,6 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, bail};
 use clap::Args;
-use fluvial_base::old_messages;
 use fluvial_base::quoting::sql_literal;
 use fluvial_base::reason::Reason;
 use fluvial_kinds::kinds::dataset;
@@ -303,7 +302,7 @@ impl Removal<'_> {
             // None of the dataset's copies is listed any more. They were removed, unless the hub has only stopped
             // tracking one and has kept its files because they are in use.
             let Some(row) = row else {
-                return match status.untracked_copies().first() {
+                return match status.untracked.first() {
                     Some(copy) if copy.reason == Reason::InUse && self.removing.contains(&copy.uri) => {
                         bail!("a copy of dataset {name} is kept: {}", output::plain(&copy.message))
                     }
@@ -315,16 +314,8 @@ impl Removal<'_> {
                 // The hub refuses the removal: verify a copy that will stay, then ask again.
                 Some(removal @ dataset::Removal { refusal: Some(why), .. }) => {
                     let refusal_message = format!("{uri} of dataset {name} is kept: {}", output::plain(why));
-                    let mut candidate_storages: Vec<&String> = removal.verify.iter().collect();
-                    // An older hub does not say which copies to verify, and accepts any current one.
-                    if old_messages::asks_for_verification(why) {
-                        let staying_copies = status.homes.iter().filter(|copy| !self.removing.contains(&copy.uri));
-                        let current_copies = staying_copies.filter(|copy| status.is_current(copy));
-                        candidate_storages.extend(current_copies.map(|copy| &copy.storage));
-                    }
                     // Each Storage is tried only once. When none is left, the refusal is final.
-                    let storage =
-                        candidate_storages.into_iter().find(|storage| tried_storages.insert((*storage).clone()));
+                    let storage = removal.verify.iter().find(|storage| tried_storages.insert((*storage).clone()));
                     if let Err(error) = verify(self.client, row, storage.context(refusal_message.clone())?).await {
                         eprintln!("{error:#}");
                     }
