@@ -41,7 +41,7 @@ sequences *ARGS:
     [[ -n ${FLUVIAL_BIN:-} ]] || cargo build --locked -p fluvial
     FLUVIAL_BIN=${FLUVIAL_BIN:-${CARGO_TARGET_DIR:-target}/debug/fluvial} python-boto3 -m tests.sequences {{ARGS}}
 
-# Upgrade a fleet of commit 8ffc5f30 (or `--from COMMIT`) to this checkout under load. Builds both. Needs root.
+# Upgrade a fleet of commit 9ee17eff (or `--from COMMIT`) to this checkout under load. Builds both. Needs root.
 upgrade *ARGS:
     tests/upgrade.py {{ARGS}}
 

@@ -4,17 +4,20 @@
     ./test upgrade
     tests/upgrade.py [--from COMMIT] [--old PROGRAM] [--new PROGRAM]
 
-The old program creates three hubs, two clusters, a copy, a cache, a backup, a mount and, if it can, mirrors. While one
-thread writes to the hubs and another reads through the mount, the hubs and then the agents restart with the new
-program. No write and no read may fail, and no mirror may be copied again. Needs root, for the mount.
+The old program creates three hubs, two clusters, a copy, a cache, a backup, mirrors and mounts with open files. While
+one thread writes to the hubs and another reads through a mount, the hubs and then the agents restart with the new
+program. No read may fail, no acknowledged write may be lost, and no mirror may be copied again. Between the two steps,
+the agents must keep what they have and get no new work. Needs root, for the mounts.
 
-Two teams work throughout. At the end they get the grants that the warnings and the dry run name, and go on without the
-grant `open`.
+Two teams work before and after. At the end they get the grants that the warnings and the dry run name, and go on
+without the grant `open`.
 """
 
 import argparse
 import hashlib
+import itertools
 import json
+import mmap
 import os
 import random
 import re
@@ -27,7 +30,7 @@ import threading
 import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parent.parent
@@ -103,8 +106,8 @@ class Fleet:
         return status
 
 
-def create(fleet: Fleet, old: Path) -> list[str]:
-    """Starts a fleet with data. Returns the hubs' addresses."""
+def create(fleet: Fleet, old: Path) -> None:
+    """Starts a fleet with data."""
     addresses = [free_address() for _ in HUBS]
     fleet.run(old, f"hub init --data-dir hub-1 --listen {addresses[0]} --kubeconfig kubeconfig")
     fleet.start(old, "hub-1")
@@ -134,7 +137,6 @@ def create(fleet: Fleet, old: Path) -> list[str]:
         "mount set ./mounted --cluster b --detach",
     ):
         fleet.run(old, line)
-    return addresses
 
 
 def inodes(folder: Path) -> dict[Path, tuple[int, int]]:
@@ -184,10 +186,10 @@ def create_mirrors(fleet: Fleet, old: Path) -> Callable[[Path], None]:
 
 
 class Team:
-    """An editor of one namespace with a follower, a cutover, a cache and a mount. It keeps the old command line."""
+    """An editor of one namespace with a follower, a cutover, a cache and a mount."""
 
     def __init__(self, fleet: Fleet, old: Path, name: str, cluster: str) -> None:
-        self.fleet, self.old, self.name, self.cluster, self.folder = fleet, old, name, cluster, fleet.folder / name
+        self.fleet, self.program, self.name, self.cluster, self.folder = fleet, old, name, cluster, fleet.folder / name
         fleet.run(old, f"namespace create {name}")
         fleet.run(old, f"user create {name} -f {name}.kubeconfig")
         binding = {
@@ -209,7 +211,7 @@ class Team:
         self.run(f"mount live {self.folder}/mounted --cluster {cluster} --read-only --detach")
 
     def run(self, line: str, *more: str) -> str:
-        return self.fleet.run(self.old, f"--kubeconfig {self.name}.kubeconfig {line} -n {self.name}", *more)
+        return self.fleet.run(self.program, f"--kubeconfig {self.name}.kubeconfig {line} -n {self.name}", *more)
 
     def work(self, stage: str) -> None:
         """Adds a file, and follows it through everything that the team uses."""
@@ -292,21 +294,93 @@ def under_load(*steps: Callable[[], None]) -> Iterator[None]:
             thread.result()
 
 
-def upgrade(fleet: Fleet, old: Path, new: Path) -> None:
-    addresses, folder = create(fleet, old), fleet.folder
-    check_mirrors = create_mirrors(fleet, old) if " cutover " in fleet.run(old, "--help") else None
-    teams = [Team(fleet, old, *names) for names in zip(TEAMS, MEMBERS, strict=True) if check_mirrors]
+def refusal(fleet: Fleet, program: Path, line: str) -> str:
+    """The error of a command that must fail."""
+    try:
+        fleet.run(program, line)
+    except RuntimeError as error:
+        return str(error)
+    raise RuntimeError(f"{program} {line} has succeeded")
+
+
+def hold_files(fleet: Fleet, old: Path, files: ExitStack) -> Callable[[Path], None]:
+    """Opens files for reading and writing in two mounts. Returns their check for the new program."""
+    folder = fleet.folder
+    for name in ("model", "notes"):
+        (folder / name).mkdir()
+    contents = {name: random.randbytes(3_000_000) for name in ("read", "unread", "mapped")}
+    for name, data in contents.items():
+        (folder / "model" / name).write_bytes(data)
+    fleet.run(old, "dataset create model --mount ./model --wait")
+    fleet.run(old, "dataset create notes --mount ./notes --access-mode ReadWriteMany --wait")
+    for name in ("model", "notes"):
+        fleet.run(old, f"mount {name} ./{name}-mount --cluster a --detach")
+    (folder / "model-mount/read").read_bytes()
+    opened = {name: files.enter_context((folder / "model-mount" / name).open("rb", buffering=0)) for name in contents}
+    mapped = files.enter_context(mmap.mmap(opened["mapped"].fileno(), 0, prot=mmap.PROT_READ))
+    listing = files.enter_context(os.scandir(folder / "model-mount"))
+    note = files.enter_context((folder / "notes-mount/note").open("wb", buffering=0))
+    note.write(b"before, ")
+
+    def check(new: Path) -> None:
+        def is_replaced(dataset: str) -> bool:
+            mounts = json.loads(fleet.run(new, "get datasetmounts -o json"))["items"]
+            [process] = [mount["status"].get("process") for mount in mounts if mount["spec"]["dataset"] == dataset]
+            program = Path(f"/proc/{process}/exe")
+            return program.exists() and program.samefile(new)
+
+        until("the new process of the read-only mount", lambda: is_replaced("model"))
+        if any(opened[name].read() != data for name, data in contents.items()) or mapped[:] != contents["mapped"]:
+            raise RuntimeError("a file that was open during the upgrade differs")
+        if {entry.name for entry in listing} != contents.keys():
+            raise RuntimeError("a directory that was open during the upgrade differs")
+        if is_replaced("notes"):
+            raise RuntimeError("the process of a writable mount was replaced while a file was being written")
+        note.write(b"and after")
+        files.close()
+        until("the new process of the writable mount", lambda: is_replaced("notes"))
+        (folder / "notes-mount/next").write_text("next")
+        if [(folder / "notes" / name).read_text() for name in ("note", "next")] != ["before, and after", "next"]:
+            raise RuntimeError("a file that was written during the upgrade differs")
+        for name in ("model", "notes"):
+            fleet.run(new, f"unmount ./{name}-mount")
+        print("open files, a mapping and a half-written file have survived", flush=True)
+
+    return check
+
+
+def check_old_agents(fleet: Fleet, old: Path, new: Path) -> None:
+    """Checks new hubs with old agents and an old command line. Leaves a sync that must wait for the upgrade."""
+    if "upgrade" not in (error := refusal(fleet, old, "get datasets")):
+        raise RuntimeError(f"the old command line is not told to upgrade: {error}")
+    for name in MEMBERS:
+        until(f"agent {name}", lambda name=name: fleet.cluster(new, name).get("state") == "NeedsUpgrade")  # type: ignore[misc]
+        if f'upgrade the agent of cluster \\"{name}\\"' not in (status := json.dumps(fleet.cluster(new, name))):
+            raise RuntimeError(f"cluster {name} does not say what to upgrade: {status}")
+    fleet.run(new, "sync set --to mirrors --path waiting")
+    until("the sync to say what it waits for", lambda: "upgrade" in fleet.run(new, "get datamigrates -o json"))
+    if (fleet.folder / "mirrors/waiting").exists():
+        raise RuntimeError("an old agent has got new work")
+
+
+def upgrade(fleet: Fleet, old: Path, new: Path, files: ExitStack) -> None:
+    create(fleet, old)
+    folder = fleet.folder
+    check_mirrors, check_files = create_mirrors(fleet, old), hold_files(fleet, old, files)
+    teams = [Team(fleet, old, *names) for names in zip(TEAMS, MEMBERS, strict=True)]
     for team in teams:
         team.work("before")
     expected, written, reads = digests(folder / "source"), list[str](), list[Path]()
-    # Old hubs do not name each other to clients, so the kubeconfig does.
-    hubs = json.dumps([{"name": "fluvial.io/hubs", "extension": {"servers": [f"https://{a}" for a in addresses]}}])
-    kubeconfig = (folder / "kubeconfig").read_text()
-    (folder / "kubeconfig").write_text(kubeconfig.replace("    server:", f"    extensions: {hubs}\n    server:"))
+    attempts = itertools.count()
 
     def write() -> None:
-        fleet.run(new, f"namespace create load-{len(written)}")
-        written.append(f"load-{len(written)}")
+        # Writes pause while the majority of the hubs changes sides.
+        for program in (new, old):
+            name = f"load-{next(attempts)}"
+            with suppress(RuntimeError):
+                fleet.run(program, f"namespace create {name}")
+                written.append(name)
+                return
 
     def read() -> None:
         reads.append(path := random.choice(list(expected)))
@@ -316,10 +390,11 @@ def upgrade(fleet: Fleet, old: Path, new: Path) -> None:
     with under_load(write, read):
         for name in HUBS:
             fleet.start(new, name)
-            fleet.run(old, "status --wait --hubs 3")
+            count = len(written)
+            until("writes", lambda count=count: len(written) > count + 1)  # type: ignore[misc]
             print(f"{name} is upgraded; {len(written)} writes and {len(reads)} reads so far", flush=True)
-        for team in teams:
-            team.work("old-agents")
+        fleet.run(new, "status --wait --hubs 3")
+        check_old_agents(fleet, old, new)
         for name in MEMBERS:
             fleet.stop(name)
             log = folder / f"{name}.log"
@@ -328,21 +403,21 @@ def upgrade(fleet: Fleet, old: Path, new: Path) -> None:
             until(f"agent {name}", lambda log=log: "is connected" in log.read_text())  # type: ignore[misc]
             fleet.run(new, "dataset rescan set --wait")
             print(f"agent {name} is upgraded; {len(written)} writes and {len(reads)} reads so far", flush=True)
+        check_files(new)
         for team in teams:
+            team.program = new
             team.work("upgraded")
-        if teams:
-            separate(fleet, new, teams)
+        separate(fleet, new, teams)
 
     stored = {item["metadata"]["name"] for item in json.loads(fleet.run(new, "get namespaces -o json"))["items"]}
     if lost := set(written) - stored:
         raise RuntimeError(f"acknowledged writes were lost: {sorted(lost)}")
-    if check_mirrors:
-        check_mirrors(new)
+    check_mirrors(new)
     fleet.run(new, "verify set")
     fleet.run(new, "dataset tag set before --allow-loss")
     fleet.run(new, f"restore set --repository safe --cluster b --directory {folder}/restored --wait")
-    fleet.run(old, "dataset cp set:/ ./copied")
-    for name in ("mounted", "restored", "copied"):
+    fleet.run(new, "dataset cp set:/ ./copied")
+    for name in ("mounted", "restored", "copied", "mirrors/waiting"):
         if digests(folder / name) != expected:
             raise RuntimeError(f"{name} differs from the source")
     (folder / "source/added").write_text("after the upgrade")
@@ -354,12 +429,12 @@ def upgrade(fleet: Fleet, old: Path, new: Path) -> None:
     fleet.run(new, "unmount ./mounted")
     for team in teams:
         team.run(f"unmount {team.folder}/mounted")
-    print(f"upgraded: {len(written)} writes and {len(reads)} reads, none failed; copy, backup and mount are intact")
+    print(f"upgraded: {len(written)} writes and {len(reads)} reads, none lost; copy, backup and mount are intact")
 
 
 def main() -> None:
     arguments = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    arguments.add_argument("--from", dest="commit", default="8ffc5f30", help="the commit to build as the old program")
+    arguments.add_argument("--from", dest="commit", default="9ee17eff", help="the commit to build as the old program")
     arguments.add_argument("--old", type=Path, help="use this old program instead")
     arguments.add_argument("--new", type=Path, help="use this new program instead of building the checkout")
     given = arguments.parse_args()
@@ -369,7 +444,8 @@ def main() -> None:
     with tempfile.TemporaryDirectory(prefix="fluvial-upgrade-") as name:
         fleet = Fleet(Path(name))
         try:
-            upgrade(fleet, old, new)
+            with ExitStack() as files:
+                upgrade(fleet, old, new, files)
         except (RuntimeError, OSError, subprocess.TimeoutExpired) as error:
             for log in sorted(fleet.folder.glob("*.log")):
                 print(f"== {log.name}", *log.read_text().splitlines()[-15:], sep="\n", file=sys.stderr)
@@ -379,6 +455,7 @@ def main() -> None:
                 process.kill()
                 process.wait()
             mounts = [fleet.folder / owner / "mounted" for owner in (".", *TEAMS)]
+            mounts += fleet.folder.glob("*-mount")
             subprocess.run(["umount", "--lazy", *mounts], stderr=subprocess.DEVNULL, check=False)
 
 
