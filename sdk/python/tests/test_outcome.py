@@ -37,7 +37,7 @@ def test_a_failure_has_the_causes_and_the_notes():
         phase="Failed",
         message="1 entry could not be copied",
         changes={"added": 5},
-        report={"reasons": {"Unreadable": 1, "Refused": 3, "Added": 5}, "causes": [SECRET | {"ofLaterRelease": 1}]},
+        report={"reasons": {"Unreadable": 1, "Refused": 3, "Added": 5}, "causes": [SECRET]},
         sourceReport={"reasons": {"Unsupported": 1200}, "causes": [SOCKETS]},
         notes=["use --delete-foreign"],
     )
@@ -48,14 +48,6 @@ def test_a_failure_has_the_causes_and_the_notes():
         '  1,200 left out, such as "<b>" (it is a socket) (and 3 more for other causes)',
         "  use delete_foreign=True",
     ]
-
-
-def test_the_report_of_an_earlier_agent_gives_one_line():
-    report = {"leftOut": 2, "failed": 1, "examples": ['"a" (closed)']}
-    line = '2 left out, 1 failed: "a" (closed)'
-    for message in ("incomplete", f"incomplete; {line}"):
-        run = run_with(phase="Failed", message=message, report=report)
-        assert run.causes == [] and str(run._failure()).count(line) == 1
 
 
 def test_the_bar_and_a_notebook_show_the_result(capsys):

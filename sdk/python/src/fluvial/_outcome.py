@@ -47,10 +47,7 @@ def causes(status: Mapping[str, Any]) -> list[Cause]:
 def details(status: Mapping[str, Any]) -> list[str]:
     """The lines that follow an operation's message: what it has changed, each cause, and the notes."""
     lines = [str(cause) for cause in causes(status)]
-    if not lines:
-        # The message may have this line already.
-        lines = [line for line in map(_ungrouped, _reports(status)) if line not in status.get("message", "")]
-    elif others := sum(map(_others, _reports(status))):
+    if lines and (others := sum(map(_others, _reports(status)))):
         lines[-1] += f" (and {others:,} more for other causes)"
     return [plain(line) for line in (_counts(status), *lines, *status.get("notes", [])) if line]
 
@@ -65,15 +62,6 @@ def _others(report: Json) -> int:
     for cause in report.get("causes", []):
         rest[cause.get("reason")] = rest.get(cause.get("reason"), 0) - cause.get("count", 0)
     return sum(max(rows, 0) for rows in rest.values())
-
-
-def _ungrouped(report: Json) -> str:
-    """One line for the report of an earlier release's agent, which has examples but no causes."""
-    counts = [(report[key], what) for key, what in (("leftOut", "left out"), ("failed", "failed")) if report.get(key)]
-    line = ", ".join(f"{count:,} {what}" for count, what in counts)
-    if counts and (examples := report.get("examples")):
-        line += f"{':' if counts[-1][0] == 1 else ', such as'} {examples[0]}"
-    return line
 
 
 def _counts(status: Mapping[str, Any]) -> str:

@@ -232,8 +232,7 @@ class AsyncPlacement(AsyncResource):
                 if self.spec.get("version"):
                     own = [one for one in status.get("versions", []) if self.name in one.get("placements", [])]
                     status, why = (own[0], own[0].get("message", "")) if own else ({}, "")
-                    # Older hubs give the reason only as the first word of the message.
-                    reason = status.get("reason") or why.partition(":")[0]
+                    reason = status.get("reason", "")
                     if status.get("phase") == "Failed" and reason in ("NoSuchVersion", "VersionGone"):
                         raise self._not_ready(why, reason)
                 if (covered := status.get("paths")) and not paths.issubset(covered):

@@ -21,6 +21,7 @@ from .. import _program
 from .._config import Config, Options
 from .._hubs import HEADER
 from .._kinds import Kind, api_path
+from .._protocol import PROTOCOL, PROTOCOL_HEADER, VERSION_MARK, VERSION_PATH, mismatch
 from .._util import Json, async_call, async_sleep, backoff, compact
 from .._version import __version__
 from ..errors import ApiError, ConfigError, FluvialError, FluvialWarning, Invalid, NotFound, Unavailable, from_response
@@ -42,6 +43,8 @@ class AsyncTransport:
         self.timeout = timeout
         self._pools: dict[tuple[int, str], httpx2.AsyncClient] = {}
         self._verified = False
+        # The address whose hub has last stated this SDK's protocol number.
+        self._matching = ""
         self._kinds: dict[str, Kind] = {}
 
     def __reduce__(self) -> tuple[Any, ...]:
@@ -54,7 +57,12 @@ class AsyncTransport:
                 verify=self.config.tls,
                 proxy=self.config.proxy(server),
                 trust_env=False,
-                headers={"User-Agent": f"fluvial-python/{__version__}", "Accept": "application/json, */*", HEADER: "?"},
+                headers={
+                    "User-Agent": f"fluvial-python/{__version__}",
+                    "Accept": "application/json, */*",
+                    HEADER: "?",
+                    PROTOCOL_HEADER: str(PROTOCOL),
+                },
             )
             self._pools.setdefault(key, pool)
         return self._pools[key]
@@ -67,10 +75,10 @@ class AsyncTransport:
     async def _verify(self) -> None:
         """Checks that the server is a Fluvial hub. A Kubernetes API server would accept most calls, even deletions."""
         try:
-            version = (await self.send("GET", "/version")).text
+            version = (await self.send("GET", VERSION_PATH)).text
         except NotFound:
             version = ""
-        if "+fluvial" not in version:
+        if VERSION_MARK not in version:
             raise ConfigError(
                 f"{self.config.server} is not a Fluvial hub: use the kubeconfig that `fluvial up`, "
                 "`fluvial hub init` or `fluvial user create` wrote"
@@ -90,7 +98,7 @@ class AsyncTransport:
         retry: bool = True,
     ) -> httpx2.Response:
         """Sends a request, with retries and failover. Returns a successful response, or raises an `ApiError`."""
-        if not self._verified and path != "/version":
+        if not self._verified and path != VERSION_PATH:
             await self._verify()
         timeout = timeout or self.timeout
         media_type = "application/merge-patch+json" if method == "PATCH" else "application/json"
@@ -102,13 +110,12 @@ class AsyncTransport:
             raise Invalid(message, "RequestEntityTooLarge", 413)
         headers = {"Content-Type": media_type, **(headers or {}), **await async_call(self.config.headers)}
         hubs, unreachable = self.config.hubs, set[str]()
-        began = time.monotonic()
+        began, refusal = time.monotonic(), None
         deadline, pauses = began + min(RETRY_SECONDS, timeout), backoff()
         while True:
             server, untried = hubs.current, set(hubs.all()) - unreachable - {hubs.current}
             is_last = not untried and time.monotonic() > deadline
-            pool = self._pool(server)
-            request = pool.build_request(
+            request = self._pool(server).build_request(
                 method,
                 path,
                 content=content,
@@ -121,9 +128,15 @@ class AsyncTransport:
             )
             error: ApiError
             try:
-                response = await pool.send(request, stream=stream)
-                if addresses := response.headers.get(HEADER):
-                    hubs.learn(addresses)
+                response = await self._exchange(server, request, stream)
+                if problem := mismatch(server, response):
+                    await response.aclose()
+                    self._matching, refusal = "", ConfigError(problem, "ProtocolMismatch")
+                    hubs.leave(server)
+                    unreachable.add(server)
+                    if set(hubs.all()) - unreachable:
+                        continue
+                    raise refusal
                 if response.is_success:
                     if texts := [one.partition('"')[2][:-1] for one in response.headers.get_list("Warning")]:
                         warnings.warn("; ".join(texts).replace('\\"', '"'), FluvialWarning, stacklevel=4)
@@ -142,12 +155,29 @@ class AsyncTransport:
                 is_silent = isinstance(cause, httpx2.ConnectTimeout) and time.monotonic() < began + timeout
                 if (untried and (unsent or method == "GET")) or (is_silent and not is_last):
                     continue
+                if refusal and (unsent or method == "GET") and not self._verified:
+                    raise refusal from None
                 # Retry only if a hub has answered before. Otherwise a wrong address is more likely than a restart.
                 safe = self._verified and (unsent or method == "GET")
             pause = next(pauses)
             if not (retry and safe) or time.monotonic() + pause > deadline:
                 raise error
             await async_sleep(pause)
+
+    async def _exchange(self, server: str, request: httpx2.Request, stream: bool) -> httpx2.Response:
+        """Sends a request once. Instead of a write, a hub of another protocol gets only a request for its version."""
+        pool = self._pool(server)
+        # A hub of protocol 1 would carry out a write, so first ask an untried hub.
+        if request.method != "GET" and server != self._matching:
+            version = await pool.send(pool.build_request("GET", VERSION_PATH, extensions=request.extensions))
+            if mismatch(server, version):
+                return version
+        response = await pool.send(request, stream=stream)
+        if PROTOCOL_HEADER in response.headers:
+            self._matching = server
+        if addresses := response.headers.get(HEADER):
+            self.config.hubs.learn(addresses)
+        return response
 
     def _unreachable(self, cause: Exception, server: str) -> Unavailable:
         why = str(cause) or type(cause).__name__

@@ -48,9 +48,7 @@ class Run(Resource):
     def done(self) -> bool:
         """Whether the run has ended, successfully or not."""
         retrying = self.spec.get("attempt", 0) > self.status.get("attempt", 0)
-        # A phase that only a newer hub knows counts as final if the operation has a finish time.
-        finished = "finishedTime" in self.status and self.phase not in ("Pending", "Executing", "Paused")
-        return (self.phase in ("Complete", "Failed", "Cancelled") or finished) and not retrying
+        return self.phase in ("Complete", "Failed", "Cancelled") and not retrying
 
     @property
     def problem(self) -> str | None:
