@@ -119,11 +119,7 @@ export const withControls = (message?: string | null) =>
 export const briefly = (message?: string | null, storage?: string | null) =>
   withControls(message)
     ?.replace(/(^|; )\w+:\/\/[^;]+? in (?=\S+ (is|was) )/g, '$1the copy in ')
-    .replace(/^\w+:\/\/[^;]+?(?= is (up to date|synced))/, storage ? `the copy in ${storage}` : 'the copy')
-    // Only the messages of older hubs have this size.
-    .replace(/([\d.]+)(B|[KMGTPE]iB)(?= transferred)/, (_, size: string, unit: string) =>
-      bytes(Number(size) * 1024 ** UNITS.indexOf(unit)),
-    );
+    .replace(/^\w+:\/\/[^;]+?(?= is (up to date|synced))/, storage ? `the copy in ${storage}` : 'the copy');
 
 /** The reason `TooManyDeletions` as "Too many deletions". */
 export const inWords = (reason?: string) =>

@@ -24,21 +24,11 @@ function others({ reasons = {}, causes = [] }: ReportSummary): number {
   return sum(DIFFERENCES.map((reason) => Math.max(0, (reasons[reason] ?? 0) - covered(reason))));
 }
 
-/** One line for the report of an earlier release's agent, which has examples but no causes. */
-function ungrouped({ failed = 0, leftOut = 0, examples: [example] = [] }: ReportSummary): string {
-  const counts = [leftOut && `${count(leftOut)} left out`, failed && `${count(failed)} failed`].filter(Boolean);
-  return counts.join(', ') + (counts.length > 0 && example ? `${joint(failed || leftOut)} ${example}` : '');
-}
-
 /** A line for each cause in the operation's own report and in that of its source. */
-export function causeLines({ report, sourceReport, message = '' }: Status): string[] {
+export function causeLines({ report, sourceReport }: Status): string[] {
   const reports = [report, sourceReport].filter((it) => !!it);
   const lines = reports.flatMap(({ causes = [] }) => causes.map(causeLine));
-  if (lines.length === 0)
-    return reports
-      .map(ungrouped)
-      .filter((line) => !message.includes(line))
-      .map(plain);
+  if (lines.length === 0) return [];
   const rest = sum(reports.map(others));
   return [...lines, ...(rest > 0 ? [`and ${count(rest)} more for other causes`] : [])].map(plain);
 }

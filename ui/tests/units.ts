@@ -4,7 +4,7 @@ import { readFileSync } from 'node:fs';
 import { test } from 'node:test';
 import { compare, hunks, MAX_EDITS } from '../src/diff.ts';
 import { ago, briefly, bytes, csvField, duration, plural, withControls, withoutRepeats } from '../src/format.ts';
-import { refusalIn } from '../src/hub/old-messages.ts';
+import { hasOtherProtocol, protocolHeader } from '../src/hub/protocol.ts';
 import { appliedChanges, causeLines, changesText, writtenText } from '../src/outcome.ts';
 import { firstRows } from '../src/formats/parquet.ts';
 
@@ -12,10 +12,11 @@ test('saved CSV has no formulas', () => {
   assert.deepEqual(['=SUM("a")', ' @x', '-1.5', 'a=b'].map(csvField), [`"'=SUM(""a"")"`, `"' @x"`, '"-1.5"', '"a=b"']);
 });
 
-test("an older hub's refusal is found in the message of a dry run", () => {
-  const [planned, message] = ['planned only: nothing was copied', 'the source is empty; use --allow-empty'];
-  assert.deepEqual(refusalIn(`${planned}; the real run would stop: ${message}`), { reason: 'SourceEmpty', message });
-  assert.equal(refusalIn(`${planned}; the files could not be listed`), undefined);
+test('the page keeps the protocol number of its first answer', () => {
+  const answer = (number?: string) => new Response('', { headers: number ? { 'fluvial-protocol': number } : {} });
+  const differs = [undefined, '7', '7', undefined, '8'].map((number) => hasOtherProtocol(answer(number)));
+  assert.deepEqual(differs, [false, false, false, false, true]);
+  assert.deepEqual(protocolHeader(), { 'fluvial-protocol': '7' });
 });
 
 test('a preview of Parquet has the values that PyArrow wrote', async () => {
@@ -60,10 +61,7 @@ test('an error of several clusters is said once', () => {
 });
 
 test('a list names a copy by its Storage, and keeps the URI of an error', () => {
-  assert.equal(
-    briefly('file:///my disk/p is up to date: 1 added, 163.00B transferred', 'one'),
-    'the copy in one is up to date: 1 added, 163 B transferred',
-  );
+  assert.equal(briefly('file:///my disk/p is up to date: 1 added', 'one'), 'the copy in one is up to date: 1 added');
   assert.equal(briefly('s3://b/p is up to date, except for 2 entries'), 'the copy is up to date, except for 2 entries');
   assert.equal(briefly('s3://b/p cannot be listed', 'one'), 's3://b/p cannot be listed');
 });
@@ -96,12 +94,6 @@ test('each cause has a line, and the other differences are counted', () => {
     'and 3 more for other causes',
   ]);
   assert.deepEqual(causeLines({ report: { reasons: { Added: 5 } } }), []);
-});
-
-test('the report of an earlier agent gives one line, unless the message has it', () => {
-  const [report, line] = [{ leftOut: 2, examples: ['"a" (it is a fifo)'] }, '2 left out, such as "a" (it is a fifo)'];
-  assert.deepEqual(causeLines({ report }), [line]);
-  assert.deepEqual(causeLines({ report, message: `done; ${line}` }), []);
 });
 
 test('changes count the removals that took place', () => {

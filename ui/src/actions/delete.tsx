@@ -3,7 +3,7 @@ import { useState } from 'preact/hooks';
 import { command, inNamespace } from '../format.ts';
 import { ApiError, json, pause, request, warningsOf, write } from '../hub/api.ts';
 import { pathOf, resourceOf } from '../hub/discovery.ts';
-import { condition, type Dataset } from '../hub/kinds.ts';
+import type { Dataset } from '../hub/kinds.ts';
 import { ONCE, useLive } from '../hub/live.ts';
 import { type Children, Notice, Problem } from '../parts/basics.tsx';
 import { Action, ActionDialog, Check, type Closable } from '../parts/controls.tsx';
@@ -37,11 +37,8 @@ async function removeCopies(path: string, query: string) {
       continue;
     }
     const newest = status.untracked?.[0];
-    if (newest && !removing.includes(newest.uri)) return;
-    // An older hub writes only the condition, which has the reason of the newest untracked copy.
-    const { reason, message = '' } = newest ?? condition(status, 'UntrackedCopies') ?? {};
-    if (reason !== 'InUse') return;
-    throw new Error(`the dataset stays, because a copy was not removed: ${message}`);
+    if (newest?.reason !== 'InUse' || !removing.includes(newest.uri)) return;
+    throw new Error(`the dataset stays, because a copy was not removed: ${newest.message}`);
   }
   throw new Error('its copies are still being removed: delete it again later');
 }

@@ -3,7 +3,6 @@ import { amount, bytes, duration, plural } from '../format.ts';
 import { lines } from '../hub/api.ts';
 import type { Operation } from '../hub/kinds.ts';
 import { ONCE } from '../hub/live.ts';
-import { refusalIn } from '../hub/old-messages.ts';
 import { text, useSql } from '../hub/sql.ts';
 import { causeLines, changesText } from '../outcome.ts';
 import { Facts, Notice } from '../parts/basics.tsx';
@@ -25,7 +24,7 @@ export async function planOf({ spec, status = {} }: Operation, path: string | un
     storage: spec.to?.storage?.name ?? '',
     message,
     status,
-    refusal: refusal ?? refusalIn(message),
+    refusal,
   };
 }
 

@@ -1,5 +1,6 @@
 // Requests to the hub's REST API.
 import { Store } from '../store.ts';
+import { hasOtherProtocol, protocolHeader } from './protocol.ts';
 import { recover, session, signOut } from './session.ts';
 
 export class ApiError extends Error {
@@ -41,7 +42,12 @@ async function attempt(path: string, { method, body, headers, signal }: Options,
   try {
     return await fetch(`..${path}`, {
       method,
-      headers: { authorization: `Bearer ${token}`, ...(body ? { 'content-type': type } : {}), ...headers },
+      headers: {
+        authorization: `Bearer ${token}`,
+        ...(body ? { 'content-type': type } : {}),
+        ...protocolHeader(),
+        ...headers,
+      },
       body: isBytes ? body : JSON.stringify(body),
       cache: 'no-store',
       signal: signal ? AbortSignal.any([signal, late.signal]) : late.signal,
@@ -59,6 +65,7 @@ export async function request(path: string, options: Options = {}): Promise<Resp
     const { tokens } = session.value;
     if (!tokens) throw new ApiError(401, 'you are signed out');
     const response = await attempt(path, options, tokens.token);
+    if (hasOtherProtocol(response)) throw new ApiError(426, 'the hub now runs another release: reload the page');
     if (response.ok) return response;
     const status = (await response.json().catch(() => ({}))) as { message?: string; reason?: string };
     const message = status.message ?? `the hub answered ${response.status}`;

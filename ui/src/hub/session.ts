@@ -3,6 +3,7 @@ import { messageOf } from '../format.ts';
 import { replace } from '../route.ts';
 import { Store } from '../store.ts';
 import * as oidc from './oidc.ts';
+import { hasOtherProtocol } from './protocol.ts';
 
 export interface Config {
   /** The page is served by `fluvial ui`. */
@@ -65,7 +66,8 @@ export async function restore() {
   if (code) replace('#/');
   try {
     const response = await fetch('config', { signal: AbortSignal.timeout(30_000) });
-    if (!response.ok) throw new Error(`the hub answered ${response.status}: reload the page`);
+    if (hasOtherProtocol(response) || !response.ok)
+      throw new Error(`the hub answered ${response.status}: reload the page`);
     session.set({ config: (await response.json()) as Config });
     const tokens = JSON.parse(storage().getItem(KEY) ?? 'null') as oidc.Tokens | null;
     if (tokens) keep(tokens);

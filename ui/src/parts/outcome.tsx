@@ -28,15 +28,12 @@ export const Remarks = ({ status }: Given) => (
   </>
 );
 
-/** Leaves out the warnings that an older hub has put into the message. */
-export const Warnings = ({ status: { warnings = [], message = '' } }: Given) => (
+export const Warnings = ({ status: { warnings = [] } }: Given) => (
   <>
-    {warnings
-      .filter((warning) => !message.includes(warning))
-      .map((warning) => (
-        <Notice key={warning} tone="warn">
-          {warning}
-        </Notice>
-      ))}
+    {warnings.map((warning) => (
+      <Notice key={warning} tone="warn">
+        {warning}
+      </Notice>
+    ))}
   </>
 );
