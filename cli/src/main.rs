@@ -371,7 +371,7 @@ mod tests {
     fn debug_logs_leave_out_the_credential_providers() {
         let subscriber = tracing_subscriber::fmt().with_env_filter(log_filter(Some("debug"), "warn")).finish();
         tracing::subscriber::with_default(subscriber, || {
-            assert!(tracing::enabled!(target: "fluvial_transfer", tracing::Level::DEBUG));
+            assert!(tracing::enabled!(target: "fluvial_stores", tracing::Level::DEBUG));
             assert!(!tracing::enabled!(target: "reqsign_core::api", tracing::Level::WARN));
         });
     }

@@ -32,7 +32,7 @@ pub mod run;
 pub mod state;
 pub mod uplink;
 
-pub use fluvial_transfer::TransferContext;
+pub use fluvial_stores::access::context::TransferContext;
 pub use network::join::{JoinConfig, Joined, join};
 
 pub use run::{Agent, AgentConfig, RunningAgent, StartError};

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, Weak};
 
 use bytes::Bytes;
 use fluvial_base::poison::Locked as _;
-use fluvial_transfer::TransferError;
+use fluvial_stores::error::TransferError;
 use rustic_core::{BytesList, FileType, Id, ReadBackend, RusticResult, WriteBackend};
 
 use crate::BackupError;

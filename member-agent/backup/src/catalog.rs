@@ -7,7 +7,8 @@ use std::sync::Arc;
 
 use fluvial_base::file_report::{self, FileReason, ReportedFile, Summary};
 use fluvial_base::manifest::{Digest, ReadError, RelativePath, Root, Selection, walk};
-use fluvial_transfer::{BlockStore, TransferError};
+use fluvial_stores::error::TransferError;
+use fluvial_transfer::records::blocks::BlockStore;
 use rustic_core::repofile::SnapshotFile;
 
 use crate::BackupError;

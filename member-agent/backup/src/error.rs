@@ -2,7 +2,7 @@
 
 use std::io;
 
-use fluvial_transfer::TransferError;
+use fluvial_stores::error::TransferError;
 use rustic_core::{ErrorKind, RusticError};
 
 /// An error of this crate.

@@ -11,8 +11,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use fluvial_base::manifest::{Entry, File, RelativePath};
-use fluvial_transfer::backend::{Attributes, Detail, Found, LISTING_QUEUE, Reader, StorageBackend};
-use fluvial_transfer::{Location, TransferError};
+use fluvial_stores::access::location::Location;
+use fluvial_stores::backend::{Attributes, Detail, Found, LISTING_QUEUE, Reader, StorageBackend};
+use fluvial_stores::error::TransferError;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 

@@ -2,7 +2,8 @@
 //!
 //! Repositories use restic format 2. `rustic_core` opens, indexes, checks and prunes them, over [`files`]. [`save()`] writes a
 //! snapshot, reading the dataset's backends without a mount. [`restore()`] exposes a snapshot as a
-//! [`fluvial_transfer::backend::Reader`] and copies from it, so restores are resumed, verified and committed like any copy.
+//! [`fluvial_stores::backend::Reader`] and copies from it, so restores are resumed, verified and committed like any
+//! copy.
 //!
 //! Invariants: every listed file is either saved in one consistent state or named in the snapshot's report; everything
 //! that a snapshot references is durable before the snapshot; writers hold a restic lock, and deletion holds an

@@ -169,7 +169,7 @@ impl Held {
             let encrypted = match self.files.read(RepositoryPath::In(Folder::Locks, &name)) {
                 Ok(encrypted) => encrypted,
                 // The lock was released after it was listed.
-                Err(fluvial_transfer::TransferError::NotFound { .. }) => continue,
+                Err(fluvial_stores::error::TransferError::NotFound { .. }) => continue,
                 Err(error) => return Err(error.into()),
             };
             let Some(holder) = self.cipher.decrypt_json::<Holder>(&encrypted) else {
@@ -215,7 +215,7 @@ impl Held {
 
 #[cfg(test)]
 mod tests {
-    use fluvial_transfer::Location;
+    use fluvial_stores::access::location::Location;
     use tokio_util::sync::CancellationToken;
 
     use super::*;

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::io;
 
-use fluvial_transfer::TransferError;
+use fluvial_stores::error::TransferError;
 use rustic_core::{Id, PackedId};
 
 use crate::BackupError;

@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use fluvial_base::incarnation::Incarnation;
 use fluvial_base::manifest::Totals;
-use fluvial_transfer::{Location, TransferError};
+use fluvial_stores::access::location::Location;
+use fluvial_stores::error::TransferError;
 use jiff::Timestamp;
 use rustic_core::repofile::{SnapshotFile, SnapshotId};
 use rustic_core::{

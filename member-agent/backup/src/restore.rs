@@ -14,11 +14,14 @@ use std::sync::atomic::Ordering;
 use fluvial_base::file_report::Summary;
 use fluvial_base::incarnation::Incarnation;
 use fluvial_base::manifest::{Digest, RelativePath, Root, Selection, TreeBuilder};
-use fluvial_transfer::backend::Tag;
-use fluvial_transfer::backend::readonly::ReadOnly;
-use fluvial_transfer::copy::copy_between;
-use fluvial_transfer::records::listing::{Listed, OpenMount};
-use fluvial_transfer::{BlockStore, CopyContext, CopyJob, CopyReport, Location, SourceMount, TransferError};
+use fluvial_stores::access::location::{Location, SourceMount};
+use fluvial_stores::backend::Tag;
+use fluvial_stores::backend::readonly::ReadOnly;
+use fluvial_stores::error::TransferError;
+use fluvial_stores::open::OpenMount;
+use fluvial_transfer::copy::{CopyContext, CopyJob, CopyReport, copy_between};
+use fluvial_transfer::records::blocks::BlockStore;
+use fluvial_transfer::records::listing::Listed;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use rustic_core::TreeId;
@@ -85,7 +88,7 @@ pub struct Restored {
 /// Starts or resumes a restore.
 ///
 /// # Errors
-/// See [`BackupError`]. After any error, the same call resumes and [`fluvial_transfer::discard`] cleans up.
+/// See [`BackupError`]. After any error, the same call resumes and [`fluvial_transfer::copy::discard`] cleans up.
 pub fn restore(job: Restore, ctx: CopyContext) -> BoxFuture<'static, Result<Restored, BackupError>> {
     async move {
         // Open the snapshot on a blocking thread. `guard` stops that thread if this future is dropped.

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use fluvial_base::file_report::without_data;
 use fluvial_base::manifest::{Digest, Entry, File, RelativePath, Selection};
-use fluvial_transfer::TransferError;
-use fluvial_transfer::backend::check_link_target;
+use fluvial_stores::backend::check_link_target;
+use fluvial_stores::error::TransferError;
 use rustic_core::repofile::{self, BlobType, NodeType};
 use rustic_core::{DataId, IndexedFullStatus, TreeId, jiff};
 use serde::Deserialize;

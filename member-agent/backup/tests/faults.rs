@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use fluvial_backup::{BackupError, Repository, Retention, Save, save};
-use fluvial_transfer::TransferError;
+use fluvial_stores::error::TransferError;
 use tokio_util::sync::CancellationToken;
 
 use crate::support::{Bench, PASSWORD, files_below, make_tree, noise};

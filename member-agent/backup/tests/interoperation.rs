@@ -7,7 +7,8 @@ use std::os::unix::fs::PermissionsExt as _;
 
 use fluvial_backup::{BackupError, Retention};
 use fluvial_base::manifest::{Digest, Entry, File, RelativePath, TreeBuilder};
-use fluvial_transfer::{Location, TransferError};
+use fluvial_stores::access::location::Location;
+use fluvial_stores::error::TransferError;
 
 use crate::support::{Bench, describe, files_below, make_tree, noise, restic};
 
@@ -88,10 +89,10 @@ async fn restic_backup_is_restored() {
     job.repository.location = Location::new(format!("file://{}", theirs.display()));
     job.repository.password = "other".into();
     let context = |bench: &Bench| {
-        fluvial_transfer::CopyContext::new(
+        fluvial_transfer::copy::CopyContext::new(
             bench.journal.clone(),
             bench.blocks.clone(),
-            tokio::sync::watch::Sender::new(fluvial_transfer::Progress::default()),
+            tokio::sync::watch::Sender::new(fluvial_transfer::copy::Progress::default()),
             tokio_util::sync::CancellationToken::new(),
         )
     };

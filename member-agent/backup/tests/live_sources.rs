@@ -8,11 +8,13 @@ use std::time::UNIX_EPOCH;
 
 use bytes::Bytes;
 use fluvial_backup::{BackupError, Retention, Save, Saved, save};
+use fluvial_base::backends::Capabilities;
 use fluvial_base::file_report::{self, ReportedFile, Summary};
 use fluvial_base::manifest::RelativePath;
-use fluvial_transfer::backend::readonly::{ReadOnly, Source};
-use fluvial_transfer::backend::{Capabilities, Detail, Found, Reader, Tag};
-use fluvial_transfer::{Access, TransferError};
+use fluvial_stores::access::location::Access;
+use fluvial_stores::backend::readonly::{ReadOnly, Source};
+use fluvial_stores::backend::{Detail, Found, Reader, Tag};
+use fluvial_stores::error::TransferError;
 use tokio::sync::mpsc;
 
 use crate::support::{Bench, PASSWORD, describe, files_below, noise, restic};

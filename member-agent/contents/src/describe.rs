@@ -5,7 +5,7 @@ use std::path::Path;
 
 use fluvial_base::contents::{Contents, Readme, Table};
 use fluvial_base::manifest::{Digest, Entry, File, Item, RelativePath, Root, lookup, walk};
-use fluvial_transfer::BlockStore;
+use fluvial_transfer::records::blocks::BlockStore;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 

@@ -7,9 +7,9 @@ use bytes::Bytes;
 use fluvial_base::causes::chain;
 use fluvial_base::manifest::{Entry, File, RelativePath};
 use fluvial_base::poison::{IgnorePoison as _, Locked as _};
-use fluvial_transfer::TransferError;
-use fluvial_transfer::backend::{Found, Reader, Tag};
-use fluvial_transfer::records::listing::OpenMount;
+use fluvial_stores::backend::{Found, Reader, Tag};
+use fluvial_stores::error::TransferError;
+use fluvial_stores::open::OpenMount;
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 

@@ -8,7 +8,8 @@ use arrow_array::{ArrayRef, Int64Array, RecordBatch};
 use fluvial_base::contents::loading::python_line;
 use fluvial_base::contents::{Contents, Table};
 use fluvial_base::manifest::{Digest, Entry, RelativePath, Root, walk};
-use fluvial_transfer::{BlockStore, Location, SourceMount};
+use fluvial_stores::access::location::{Location, SourceMount};
+use fluvial_transfer::records::blocks::BlockStore;
 use serde_json::json;
 use tokio_util::sync::CancellationToken;
 
@@ -43,10 +44,10 @@ impl Folder {
         let _inside = self.runtime.enter();
         let location = Location::new(format!("file://{}", self.directory.path().join("data").display()));
         let mounts = vec![SourceMount { path: RelativePath::root(), location }.open().unwrap()];
-        let scan = fluvial_transfer::scan(
+        let scan = fluvial_transfer::scan::scan(
             &mounts,
             &self.blocks,
-            fluvial_transfer::ScanHistory::default(),
+            fluvial_transfer::scan::ScanHistory::default(),
             CancellationToken::new(),
         );
         let root = self.runtime.block_on(scan).unwrap().root;

@@ -10,8 +10,9 @@ use std::time::{Duration, SystemTime};
 
 use fluvial_base::cache::{CachePhase, CacheReport, DatasetKey};
 use fluvial_base::manifest::{Digest, Entry, File, RelativePath, Root, TreeBuilder};
-use fluvial_transfer::records::listing::OpenMount;
-use fluvial_transfer::{BlockStore, Location};
+use fluvial_stores::access::location::Location;
+use fluvial_stores::open::OpenMount;
+use fluvial_transfer::records::blocks::BlockStore;
 use tempfile::TempDir;
 use tokio::sync::watch;
 

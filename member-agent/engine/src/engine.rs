@@ -14,8 +14,8 @@ use bytes::Bytes;
 use fluvial_base::cache::{CacheReport, DatasetKey, NodeUsage};
 use fluvial_base::manifest::{ReadError, RelativePath, Root};
 use fluvial_macros::dyn_async;
-use fluvial_transfer::TransferError;
-use fluvial_transfer::records::listing::OpenMount;
+use fluvial_stores::error::TransferError;
+use fluvial_stores::open::OpenMount;
 use tokio::sync::watch;
 
 use crate::cached_file::CachedFile;

@@ -56,8 +56,8 @@ use bytes::Bytes;
 use fluvial_base::cache::{CacheReport, NodeUsage};
 use fluvial_base::manifest::{RelativePath, Root};
 use fluvial_macros::dyn_async;
-use fluvial_transfer::BlockStore;
 use fluvial_transfer::ranges::RangeChecker;
+use fluvial_transfer::records::blocks::BlockStore;
 use quick_cache::sync::Cache;
 use tokio::sync::{Semaphore, watch};
 

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use fluvial_base::causes::chain;
 use fluvial_base::compatibility::{self, PROTOCOL};
-use fluvial_transfer::BlockStore;
+use fluvial_transfer::records::blocks::BlockStore;
 use fuser::Notifier;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
@@ -82,7 +82,7 @@ pub enum ProcessError {
     Protocol(String),
     /// The manifest blocks cannot be read.
     #[error("open blocks")]
-    Blocks(#[source] fluvial_transfer::TransferError),
+    Blocks(#[source] fluvial_stores::error::TransferError),
     /// A write target cannot be opened.
     #[error("open the sources for writing")]
     WriteTargets(#[source] spec::OpenError),

@@ -11,7 +11,7 @@ use fluvial_base::manifest::{
 };
 use fluvial_base::owner::Owner;
 use fluvial_base::poison::IgnorePoison as _;
-use fluvial_transfer::BlockStore;
+use fluvial_transfer::records::blocks::BlockStore;
 use quick_cache::Weighter;
 use quick_cache::sync::Cache;
 use serde::{Deserialize, Serialize};

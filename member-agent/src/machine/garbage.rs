@@ -8,7 +8,8 @@ use fluvial_model::causes::chain;
 use fluvial_model::manifest::Root;
 use fluvial_model::protocol::desired::Work;
 use fluvial_model::protocol::report::Report;
-use fluvial_transfer::{Journal, TransferError};
+use fluvial_stores::error::TransferError;
+use fluvial_transfer::records::journal::Journal;
 
 use crate::machine::mounts::Mounts;
 use crate::state::stores::Stores;

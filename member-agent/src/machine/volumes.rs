@@ -29,7 +29,7 @@ use fluvial_model::poison::Locked as _;
 use fluvial_model::protocol::desired::{CacheWork, DatasetKey, Work};
 use fluvial_mount::device::MountLine;
 use fluvial_mount::serve::MountContent;
-use fluvial_transfer::BlockStore;
+use fluvial_transfer::records::blocks::BlockStore;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio::time::Instant;

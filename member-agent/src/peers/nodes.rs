@@ -32,7 +32,7 @@ use fluvial_model::protocol::report::{
 };
 use fluvial_model::reason::Reason;
 use fluvial_operator::pods::machines::UNTAINTED;
-use fluvial_transfer::BlockStore;
+use fluvial_transfer::records::blocks::BlockStore;
 use jiff::Timestamp;
 use tokio::sync::{broadcast, mpsc, watch};
 use tokio::time::Instant;

@@ -12,7 +12,7 @@ use fluvial_model::protocol::report::Problem;
 use fluvial_model::reason::Reason;
 use fluvial_model::uri::Uri;
 use fluvial_mount::device;
-use fluvial_transfer::access::protected::{self, Protected, real_path};
+use fluvial_stores::access::protected::{self, Protected, real_path};
 
 use crate::state::locate::{check_folder, is_below};
 

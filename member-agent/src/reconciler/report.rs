@@ -16,7 +16,8 @@ use fluvial_model::protocol::report::{
 };
 use fluvial_model::reason::Reason;
 use fluvial_mount::fs::Mode;
-use fluvial_transfer::{CopyReport, Phase, Progress, TransferError};
+use fluvial_stores::error::TransferError;
+use fluvial_transfer::copy::{CopyReport, Phase, Progress};
 
 use crate::machine::mounts::{self, MountState};
 use crate::state::{blocks, ledger, locate};

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use fluvial_engine::EngineError;
-use fluvial_transfer::TransferError;
+use fluvial_stores::error::TransferError;
 
 use super::resume::Resume;
 use crate::files::reads;
@@ -83,7 +83,7 @@ pub struct AgentConfig {
     pub process_user: Option<(u32, u32)>,
     /// The state that the agent's transfers share. Agents in one process get clones of the same context, so that each
     /// waits for the others' unfinished writes to a target.
-    pub transfer: fluvial_transfer::TransferContext,
+    pub transfer: fluvial_stores::access::context::TransferContext,
 }
 
 impl AgentConfig {

@@ -8,9 +8,11 @@ use fluvial_certs::{Reloadable, TrustDomain};
 use fluvial_engine::{NodeCache, NodeCacheConfig, Peers};
 use fluvial_model::caching::peer_cache::Node;
 use fluvial_model::kinds::NodeUsage;
+use fluvial_stores::error::TransferError;
 use fluvial_transfer::ranges::RangeChecker;
+use fluvial_transfer::records::blocks::BlockStore;
 use fluvial_transfer::records::checked_database::is_damage;
-use fluvial_transfer::{BlockStore, Journal, TransferError};
+use fluvial_transfer::records::journal::Journal;
 use tokio::sync::watch;
 use tokio::time::Instant;
 

@@ -16,8 +16,8 @@ use fluvial_engine::RANGE_BYTES;
 use fluvial_model::kinds::dataset::reference::split_reference;
 use fluvial_model::manifest::{Digest, Entry, File, ReadError, RelativePath, Root, lookup, walk};
 use fluvial_model::protocol::desired::{DatasetKey, Work};
-use fluvial_transfer::TransferError;
-use fluvial_transfer::backend::readonly::Source as _;
+use fluvial_stores::backend::readonly::Source as _;
+use fluvial_stores::error::TransferError;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 
 use crate::peers::peer_cache::{NodesBackend, Sharing};

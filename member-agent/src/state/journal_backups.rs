@@ -10,7 +10,9 @@ use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
 use fluvial_model::poison::Locked as _;
-use fluvial_transfer::{CopyReport, Gate, Phase, Progress, TransferError};
+use fluvial_stores::error::TransferError;
+use fluvial_transfer::copy::{CopyReport, Phase, Progress};
+use fluvial_transfer::gate::Gate;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;

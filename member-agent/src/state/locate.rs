@@ -9,8 +9,9 @@ use fluvial_model::manifest::{PathError, RelativePath};
 use fluvial_model::protocol::desired::{Endpoint, ScanWork};
 use fluvial_model::tenancy::lending::Access;
 use fluvial_mount::write::spec::WriteTargetSpec;
-use fluvial_transfer::access::protected::{self, Protected, real_path};
-use fluvial_transfer::{Location, SourceMount, TransferContext};
+use fluvial_stores::access::context::TransferContext;
+use fluvial_stores::access::location::{Location, SourceMount};
+use fluvial_stores::access::protected::{self, Protected, real_path};
 use secrecy::ExposeSecret;
 
 use crate::state::ledger::Secrets;

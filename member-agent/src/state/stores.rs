@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use fluvial_transfer::BlockStore;
+use fluvial_transfer::records::blocks::BlockStore;
 
 use crate::state::blocks::HubLink;
 use crate::state::ledger::Ledger;

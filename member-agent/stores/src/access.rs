@@ -2,10 +2,10 @@
 //! data.
 
 pub(crate) mod connect;
-pub(crate) mod context;
+pub mod context;
 pub mod credentials;
 pub mod data_dirs;
-pub(crate) mod environment;
+pub mod environment;
 pub mod location;
 pub(crate) mod metadata_services;
 pub mod mount_table;

@@ -1,8 +1,9 @@
 //! The backend traits: [`Reader`] lists and reads a tree, and [`StorageBackend`] also writes it. Only two special
 //! cases of removal have defaults, so a wrapper that leaves out another method does not compile.
 //!
-//! One contract suite (`tests/contract.rs`) covers every implementation. Paths are relative to the backend's root;
-//! entries never carry digests; a [`Tag`] identifies one version of a file, so versions are never mixed.
+//! One contract suite (`member-agent/transfer/tests/contract.rs`) covers every implementation. Paths are relative to
+//! the backend's root; entries never carry digests; a [`Tag`] identifies one version of a file, so versions are never
+//! mixed.
 //!
 //! A new backend implements one of these:
 //!
@@ -26,9 +27,9 @@
 pub mod advice;
 mod attributes;
 pub mod bucket;
-pub(crate) mod calls;
+pub mod calls;
 mod checksum_probe;
-pub(crate) mod damage;
+pub mod damage;
 mod download;
 mod error_scope;
 pub mod groups;
@@ -39,14 +40,14 @@ pub mod limited;
 pub mod local;
 pub mod objects;
 pub mod owners;
-pub(crate) mod raw_keys;
+pub mod raw_keys;
 pub mod readonly;
 pub mod relay;
 mod selector;
-pub(crate) mod sftp;
+pub mod sftp;
 pub mod skipped;
 mod temporaries;
-pub(crate) mod transport;
+pub mod transport;
 mod types;
 pub mod uploader;
 pub mod uploads;
@@ -56,7 +57,7 @@ pub(crate) mod webhdfs;
 use std::any::Any;
 
 use bytes::Bytes;
-pub use fluvial_base::backends::{Capabilities, ContentTags};
+use fluvial_base::backends::{Capabilities, ContentTags};
 use fluvial_base::file_report::ReportedFile;
 use fluvial_base::manifest::{Digest, Entry, File, RelativePath};
 use fluvial_macros::dyn_async;
@@ -68,9 +69,9 @@ pub use self::types::{
     Detail, Found, PartLimits, RESERVED_NAME, Tag, TargetState, Written, check_link, check_link_target, is_md5_tag,
     written_mode,
 };
-pub(crate) use self::types::{PROBE, if_present, owners_table};
-use crate::TransferError;
+pub use self::types::{PROBE, if_present, owners_table};
 use crate::access::location::Access;
+use crate::error::TransferError;
 
 /// Listing channel capacity: a few S3 pages (1,000 entries of about 200 bytes each).
 pub const LISTING_QUEUE: usize = 4096;
@@ -334,7 +335,7 @@ impl dyn Reader {
 
     /// The attributes with which a file of this source is written. If the source cannot have content types, the type
     /// comes from the file's extension. Comparisons do not use that guess, so it never causes a rewrite.
-    pub(crate) fn attributes_to_write(&self, path: &RelativePath, read: &Attributes) -> Attributes {
+    pub fn attributes_to_write(&self, path: &RelativePath, read: &Attributes) -> Attributes {
         let mut attributes = read.clone();
         if !self.keeps_attributes() && attributes.content_type.is_none() {
             attributes.content_type = Attributes::type_of(path);

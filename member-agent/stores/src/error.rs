@@ -6,9 +6,9 @@ use fluvial_base::claim::Predecessor;
 use fluvial_base::manifest::{ReadError, RelativePath, Root};
 
 /// Maximum paths listed in an error.
-pub(crate) const NAMED_PATHS: usize = 100;
+pub const NAMED_PATHS: usize = 100;
 
-/// An error of this crate.
+/// An error of a store, or of a transfer between stores.
 #[derive(Debug, thiserror::Error)]
 pub enum TransferError {
     /// A location's URI has an unknown scheme.
@@ -396,7 +396,7 @@ impl TransferError {
 
     /// Whether the server no longer has a multipart upload, or rejects a part that it had acknowledged. The latter can
     /// happen if a request of an abandoned run overwrites the part.
-    pub(crate) fn lost_part(&self) -> bool {
+    pub fn lost_part(&self) -> bool {
         matches!(self, Self::Server { code, .. } if code == "InvalidPart" || code == "NoSuchUpload")
     }
 

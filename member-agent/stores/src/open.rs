@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use fluvial_base::backends::{self, Api, Authority};
+use fluvial_base::manifest::RelativePath;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 
-use crate::TransferError;
 use crate::access::location::{Access, Location, SourceMount};
 use crate::access::protected::{Protected, REASON, real_path};
 use crate::backend::hf::HuggingFace;
@@ -16,8 +16,8 @@ use crate::backend::readonly::ReadOnly;
 use crate::backend::sftp::Sftp;
 use crate::backend::web::Web;
 use crate::backend::webhdfs::WebHdfs;
-use crate::backend::{Reader, StorageBackend};
-use crate::records::listing::OpenMount;
+use crate::backend::{Reader, StorageBackend, raw_keys};
+use crate::error::TransferError;
 
 /// Checks that a location is usable.
 ///
@@ -29,6 +29,29 @@ pub fn probe<'a>(location: &'a Location, access: Access) -> BoxFuture<'a, Result
 
 fn has_s3_api(scheme: &str) -> bool {
     backends::store(scheme).is_some_and(|store| matches!(store.api, Api::S3 { .. }))
+}
+
+/// An opened backend and its path in the dataset.
+#[derive(Clone)]
+pub struct OpenMount {
+    /// The path in the dataset at which the backend's tree appears.
+    pub path: RelativePath,
+    /// The backend that has the files.
+    pub backend: Arc<dyn Reader>,
+}
+
+impl OpenMount {
+    /// Converts a path in the dataset to the path within this mount's backend. Other paths are returned unchanged.
+    pub fn below(&self, path: &RelativePath) -> RelativePath {
+        let below = path.strip_prefix(&self.path).or_else(|| raw_keys::unmounted(&self.path, path));
+        below.unwrap_or_else(|| path.clone())
+    }
+}
+
+impl std::fmt::Debug for OpenMount {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("OpenMount").field("path", &self.path).field("place", &self.backend.name()).finish()
+    }
 }
 
 impl SourceMount {

@@ -8,7 +8,10 @@ use std::error::Error;
 use std::path::PathBuf;
 
 use fluvial_base::manifest::RelativePath;
-use fluvial_transfer::{BlockStore, CopyContext, CopyJob, Journal, Location, Progress, SourceMount, copy};
+use fluvial_stores::access::location::{Location, SourceMount};
+use fluvial_transfer::copy::{CopyContext, CopyJob, Progress, copy};
+use fluvial_transfer::records::blocks::BlockStore;
+use fluvial_transfer::records::journal::Journal;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 

@@ -12,8 +12,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use fluvial_base::manifest::RelativePath;
 use fluvial_base::transfer::MirrorRules;
-use fluvial_transfer::copy::Mode;
-use fluvial_transfer::{BlockStore, CopyContext, CopyJob, Journal, Location, Progress, SourceMount, copy};
+use fluvial_stores::access::location::{Location, SourceMount};
+use fluvial_transfer::copy::{CopyContext, CopyJob, Mode, Progress, copy};
+use fluvial_transfer::records::blocks::BlockStore;
+use fluvial_transfer::records::journal::Journal;
 use rusqlite::ffi;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;

@@ -41,6 +41,10 @@ mod write;
 
 use std::sync::Arc;
 
+use fluvial_stores::access::location::SourceMount;
+use fluvial_stores::backend::local::LocalBackend;
+use fluvial_stores::backend::{StorageBackend, TargetState};
+use fluvial_stores::error::TransferError;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 
@@ -57,10 +61,6 @@ pub use self::state::listings::abandon_listings;
 use self::state::run::Run;
 pub use self::worker::{NodeJob, work};
 pub use self::write::spool::clear_spool;
-use crate::TransferError;
-use crate::access::location::SourceMount;
-use crate::backend::local::LocalBackend;
-use crate::backend::{StorageBackend, TargetState};
 use crate::records::journal::Stage;
 
 /// Starts or resumes a copy. A finished job returns its report again.
@@ -81,7 +81,7 @@ pub fn copy(job: CopyJob, ctx: CopyContext) -> BoxFuture<'static, Result<CopyRep
 pub fn copy_between(
     job: CopyJob,
     ctx: CopyContext,
-    sources: Vec<crate::records::listing::OpenMount>,
+    sources: Vec<fluvial_stores::open::OpenMount>,
     target: Arc<dyn StorageBackend>,
 ) -> BoxFuture<'static, Result<CopyReport, TransferError>> {
     async move {
@@ -122,7 +122,7 @@ fn start_or_continue_check(job: &CopyJob, ctx: &CopyContext, target_uri: &str) -
 async fn run(
     mut job: CopyJob,
     ctx: CopyContext,
-    sources: Vec<crate::records::listing::OpenMount>,
+    sources: Vec<fluvial_stores::open::OpenMount>,
     target: Arc<dyn StorageBackend>,
     buffered: Buffered,
 ) -> Result<CopyReport, TransferError> {

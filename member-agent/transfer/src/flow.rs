@@ -17,6 +17,9 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use fluvial_base::poison::Locked as _;
 use fluvial_base::transfer::Bottleneck;
+use fluvial_stores::backend::Reader;
+use fluvial_stores::backend::transport::signals::{self, Signal};
+use fluvial_stores::error::TransferError;
 use futures::TryStreamExt as _;
 use futures::stream::FuturesOrdered;
 use nix::sys::resource::{UsageWho, getrusage};
@@ -28,9 +31,6 @@ use self::bottleneck::Accounts;
 pub(crate) use self::bottleneck::Step;
 use self::ranges::Ranges;
 use self::window::{Ticket, Window};
-use crate::TransferError;
-use crate::backend::Reader;
-use crate::backend::transport::signals::{self, Signal};
 
 /// Memory permits are counted in units of this size.
 const MEMORY_UNIT: u64 = 64 << 10;

@@ -17,15 +17,16 @@ mod types;
 
 use fluvial_base::claim::Token;
 use fluvial_base::place::{Place, StoreKind};
+use fluvial_stores::access::location::Location;
+use fluvial_stores::backend::local::blocking;
+use fluvial_stores::error::TransferError;
 
 pub use self::claims::Comparison;
 use self::claims::Records;
 pub use self::types::{Intent, NearbyPlace, Reach};
-use crate::access::location::Location;
-use crate::backend::local::blocking;
+use crate::records::blocks::BlockStore;
 use crate::records::description::{Fetch, Update};
 use crate::records::journal::Journal;
-use crate::{BlockStore, TransferError};
 
 /// Checks that a target belongs to this work and overlaps no other source, repository or copy, before the work may
 /// change it.

@@ -1,5 +1,5 @@
 //! Hashes of whole files, of their chunks, and of listings.
 
 pub mod chunks;
-pub(crate) mod digest;
+pub mod digest;
 pub mod fingerprint;

@@ -22,8 +22,8 @@ use quick_cache::Weighter;
 use quick_cache::sync::Cache;
 use tokio::sync::Mutex;
 
-use crate::BlockStore;
 use crate::hashing::digest::{merge, part_value, subtree};
+use crate::records::blocks::BlockStore;
 use crate::records::range_hashes::RangeHashes;
 
 /// The size of the pieces that have a hash. A checked read is rounded to whole pieces.

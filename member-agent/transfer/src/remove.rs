@@ -2,9 +2,9 @@
 
 use fluvial_base::manifest::{RelativePath, Root};
 use fluvial_base::transfer::MirrorRules;
+use fluvial_stores::backend::{Detail, owners_table};
+use fluvial_stores::error::TransferError;
 
-use crate::TransferError;
-use crate::backend::{Detail, owners_table};
 use crate::copy::{CopyContext, CopyJob, Mode, copy, forget};
 use crate::gate::Permit;
 

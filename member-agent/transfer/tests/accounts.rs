@@ -9,9 +9,9 @@ use fluvial_base::account::Account;
 use fluvial_base::manifest::RelativePath;
 use fluvial_base::source_filter::SourceFilter;
 use fluvial_base::transfer::{Changes, MirrorRules};
-use fluvial_transfer::backend::Attributes;
-use fluvial_transfer::copy::Mode;
-use fluvial_transfer::{CopyJob, CopyReport, Location, Verify, copy};
+use fluvial_stores::access::location::Location;
+use fluvial_stores::backend::Attributes;
+use fluvial_transfer::copy::{CopyJob, CopyReport, Mode, Verify, copy};
 use nix::sys::stat::Mode as FileMode;
 
 use crate::contract::{file, path};

@@ -10,9 +10,10 @@ use std::sync::{Arc, Mutex};
 use fluvial_base::file_report::FileReason;
 use fluvial_base::manifest::RelativePath;
 use fluvial_base::transfer::{Changes, MirrorRules};
-use fluvial_transfer::copy::{Mode, copy_between};
-use fluvial_transfer::records::listing::OpenMount;
-use fluvial_transfer::{CopyContext, CopyJob, CopyReport, Journal, TransferError, copy};
+use fluvial_stores::error::TransferError;
+use fluvial_stores::open::OpenMount;
+use fluvial_transfer::copy::{CopyContext, CopyJob, CopyReport, Mode, copy, copy_between};
+use fluvial_transfer::records::journal::Journal;
 
 use crate::support::hooked::{Call, Hooked};
 use crate::support::*;

@@ -4,16 +4,18 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
+use fluvial_base::backends::Capabilities;
+use fluvial_base::manifest::{File, RelativePath};
 use fluvial_macros::dyn_async;
-use fluvial_transfer::backend::limited::Rate;
-use fluvial_transfer::backend::readonly::{ReadOnly, Source};
-use fluvial_transfer::backend::relay::{ChunkRequest, Chunks, Relay};
-use fluvial_transfer::backend::{Attributes, Capabilities, Detail, Found, StorageBackend, Tag};
+use fluvial_stores::access::location::Access;
+use fluvial_stores::backend::limited::Rate;
+use fluvial_stores::backend::readonly::{ReadOnly, Source};
+use fluvial_stores::backend::relay::{ChunkRequest, Chunks, Relay};
+use fluvial_stores::backend::{Attributes, Detail, Found, StorageBackend, Tag};
+use fluvial_stores::error::TransferError;
+use fluvial_stores::open::OpenMount;
 use fluvial_transfer::copy::copy_between;
 use fluvial_transfer::hashing::chunks::read_chunks;
-use fluvial_transfer::manifest::{File, RelativePath};
-use fluvial_transfer::records::listing::OpenMount;
-use fluvial_transfer::{Access, TransferError};
 use tokio::sync::mpsc;
 
 use crate::support::*;

@@ -2,7 +2,8 @@
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use fluvial_transfer::{CopyReport, TransferError, Verify, copy};
+use fluvial_stores::error::TransferError;
+use fluvial_transfer::copy::{CopyReport, Verify, copy};
 
 use crate::support::proxy::{Act, ProxiedRequest, Proxy};
 use crate::support::*;
@@ -45,7 +46,7 @@ async fn verified_uploads_skip_read_back_unless_requested() {
     let minio = Minio::start();
     let (first, reads) = copied(&minio, Verify::Checksum, |_| Act::Pass).await.unwrap();
     assert_eq!(reads, 0);
-    fluvial_transfer::remove_tree(&permit(&minio.location("tree")).await).await.unwrap();
+    fluvial_transfer::remove::remove_tree(&permit(&minio.location("tree")).await).await.unwrap();
     let (second, reads) = copied(&minio, Verify::ReadBack, |_| Act::Pass).await.unwrap();
     assert_eq!(reads, PARTS + LINKS);
     assert_eq!((first.root, first.totals), (second.root, second.totals));
@@ -92,7 +93,7 @@ async fn store_without_checksum_support_falls_back_to_read_back() {
         .await
         .unwrap();
         assert_eq!(reads, PARTS + LINKS, "{status}");
-        fluvial_transfer::remove_tree(&permit(&minio.location("tree")).await).await.unwrap();
+        fluvial_transfer::remove::remove_tree(&permit(&minio.location("tree")).await).await.unwrap();
     }
 }
 
@@ -144,7 +145,7 @@ async fn corrupted_symlink_upload_is_detected() {
     })
     .await
     .unwrap();
-    fluvial_transfer::remove_tree(&permit(&minio.location("tree")).await).await.unwrap();
+    fluvial_transfer::remove::remove_tree(&permit(&minio.location("tree")).await).await.unwrap();
     // Without checksum support, the symlink is read back.
     let result = copied(&minio, Verify::Checksum, move |asked| {
         let summed = asked.has(SUM) || asked.has("x-amz-checksum-algorithm");

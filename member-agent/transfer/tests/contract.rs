@@ -8,9 +8,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use fluvial_base::manifest::{Entry, File, RelativePath};
-use fluvial_transfer::backend::limited::{Limit, Limited};
-use fluvial_transfer::backend::{Attributes, Detail, Found, Reader, StorageBackend, TargetState};
-use fluvial_transfer::{Access, Location, TransferError};
+use fluvial_stores::access::location::{Access, Location};
+use fluvial_stores::backend::limited::{Limit, Limited};
+use fluvial_stores::backend::{Attributes, Detail, Found, Reader, StorageBackend, TargetState};
+use fluvial_stores::error::TransferError;
 use tokio::sync::mpsc;
 
 use crate::support::hooked::Hooked;

@@ -4,8 +4,10 @@ use std::fs;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 
 use fluvial_base::manifest::RelativePath;
-use fluvial_transfer::backend::Attributes;
-use fluvial_transfer::{CopyJob, TransferError, copy, discard, remove_tree};
+use fluvial_stores::backend::Attributes;
+use fluvial_stores::error::TransferError;
+use fluvial_transfer::copy::{CopyJob, copy, discard};
+use fluvial_transfer::remove::remove_tree;
 
 use crate::support::*;
 
@@ -68,7 +70,8 @@ async fn two_mounts_become_one_tree() {
     write(&bench.path("b"), "y", b"2", 0o644, 1);
     let mut job = job("1", local(&bench.path("a")), local(&bench.path("target")));
     let mount = RelativePath::parse("sub/b").unwrap();
-    job.sources.push(fluvial_transfer::SourceMount { path: mount.clone(), location: local(&bench.path("b")) });
+    job.sources
+        .push(fluvial_stores::access::location::SourceMount { path: mount.clone(), location: local(&bench.path("b")) });
     copy(job.clone(), bench.context()).await.unwrap();
     let paths: Vec<_> = describe(&bench.path("target")).into_keys().map(|path| path.display().to_string()).collect();
     assert_eq!(paths, ["sub", "sub/b", "sub/b/y", "x"]);

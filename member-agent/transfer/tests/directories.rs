@@ -8,9 +8,10 @@ use bytes::Bytes;
 use fluvial_base::causes::chain;
 use fluvial_base::file_report::FileReason;
 use fluvial_base::manifest::{File, RelativePath};
-use fluvial_transfer::backend::Attributes;
+use fluvial_stores::backend::Attributes;
+use fluvial_stores::error::TransferError;
+use fluvial_transfer::copy::{copy, discard};
 use fluvial_transfer::inspect::contents;
-use fluvial_transfer::{TransferError, copy, discard};
 use nix::unistd::{Uid, setfsuid};
 use tokio_util::sync::CancellationToken;
 

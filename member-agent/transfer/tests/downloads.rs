@@ -5,7 +5,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
-use fluvial_transfer::{CopyJob, CopyReport, copy};
+use fluvial_transfer::copy::{CopyJob, CopyReport, copy};
 
 use crate::support::proxy::{Act, Proxy};
 use crate::support::*;

@@ -8,10 +8,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use fluvial_base::manifest::RelativePath;
-use fluvial_transfer::backend::StorageBackend;
-use fluvial_transfer::copy::{copy_between, discard_from_shared};
-use fluvial_transfer::records::listing::OpenMount;
-use fluvial_transfer::{Access, CopyJob, Location, TransferError, copy, discard, probe};
+use fluvial_stores::access::location::{Access, Location};
+use fluvial_stores::backend::StorageBackend;
+use fluvial_stores::error::TransferError;
+use fluvial_stores::open::{OpenMount, probe};
+use fluvial_transfer::copy::{CopyJob, copy, copy_between, discard, discard_from_shared};
 use tokio_util::sync::CancellationToken;
 
 use crate::support::hooked::{Call, Hooked};

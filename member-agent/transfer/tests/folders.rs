@@ -10,10 +10,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use fluvial_base::file_report::{self, ReportedFile};
 use fluvial_base::transfer::{Limit, MirrorRules};
-use fluvial_transfer::backend::Attributes;
-use fluvial_transfer::backend::local::temporary_name;
-use fluvial_transfer::copy::{Mode, copy_between};
-use fluvial_transfer::{CopyJob, CopyReport, Location, SourceMount, Verify, copy};
+use fluvial_stores::access::location::{Location, SourceMount};
+use fluvial_stores::backend::Attributes;
+use fluvial_stores::backend::local::temporary_name;
+use fluvial_transfer::copy::{CopyJob, CopyReport, Mode, Verify, copy, copy_between};
 
 use crate::contract::{file, path};
 use crate::support::hooked::Hooked;

@@ -5,8 +5,10 @@ use std::fs;
 use std::os::unix::fs::symlink;
 
 use fluvial_base::claim::{Claim, Fleet, Token};
-use fluvial_transfer::gate::{Comparison, NearbyPlace, Reach};
-use fluvial_transfer::{CopyContext, Gate, Intent, Location, TransferError, copy};
+use fluvial_stores::access::location::Location;
+use fluvial_stores::error::TransferError;
+use fluvial_transfer::copy::{CopyContext, copy};
+use fluvial_transfer::gate::{Comparison, Gate, Intent, NearbyPlace, Reach};
 
 use crate::support::proxy::{Act, Proxy};
 use crate::support::sshd::Sshd;

@@ -5,8 +5,9 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt, symlink};
 use std::path::Path;
 
 use fluvial_base::manifest::{Entry, File, RelativePath};
-use fluvial_transfer::backend::{Attributes, Detail};
-use fluvial_transfer::{Access, TransferError};
+use fluvial_stores::access::location::Access;
+use fluvial_stores::backend::{Attributes, Detail};
+use fluvial_stores::error::TransferError;
 use nix::unistd::{Uid, setfsuid};
 
 use crate::contract::{file, listed, path};

@@ -8,9 +8,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use fluvial_base::manifest::Root;
 use fluvial_base::transfer::{Changes, MirrorRules};
-use fluvial_transfer::copy::Mode;
+use fluvial_stores::access::location::Location;
+use fluvial_transfer::copy::{CopyJob, CopyReport, Mode, copy};
 use fluvial_transfer::kept::Keep;
-use fluvial_transfer::{BlockStore, CopyJob, CopyReport, Location, Scan, ScanHistory, copy};
+use fluvial_transfer::records::blocks::BlockStore;
+use fluvial_transfer::scan::{Scan, ScanHistory};
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 use tokio_util::sync::CancellationToken;
@@ -22,7 +24,7 @@ pub async fn rescan(blocks: &BlockStore, source: &Location, changes: Option<(Roo
     let history =
         ScanHistory { listing: Some(blocks.scan_listing("source").unwrap()), changes, ..ScanHistory::default() };
     let mounts = [at_root(source.clone())[0].open().unwrap()];
-    fluvial_transfer::scan(&mounts, blocks, history, CancellationToken::new()).await.unwrap()
+    fluvial_transfer::scan::scan(&mounts, blocks, history, CancellationToken::new()).await.unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread")]

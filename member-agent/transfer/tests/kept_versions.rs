@@ -5,10 +5,11 @@ use std::fs;
 use std::os::unix::fs::MetadataExt as _;
 
 use fluvial_base::manifest::{Digest, RelativePath, Root};
-use fluvial_transfer::backend::TargetState;
-use fluvial_transfer::backend::readonly::Source as _;
+use fluvial_stores::access::location::Location;
+use fluvial_stores::backend::TargetState;
+use fluvial_stores::backend::readonly::Source as _;
+use fluvial_transfer::copy::{CopyJob, CopyReport, copy};
 use fluvial_transfer::kept::{Inventory, Keep, maintain};
-use fluvial_transfer::{CopyJob, CopyReport, Location, copy};
 
 use crate::support::azurite::Azurite;
 use crate::support::kept::{area_of, assert_readable, open};

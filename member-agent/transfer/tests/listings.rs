@@ -4,8 +4,10 @@ use std::fs;
 use std::sync::{Arc, Mutex};
 
 use fluvial_base::manifest::{Entry, File, RelativePath};
-use fluvial_transfer::backend::{Attributes, Detail};
-use fluvial_transfer::{Location, Scan, ScanHistory, copy};
+use fluvial_stores::access::location::Location;
+use fluvial_stores::backend::{Attributes, Detail};
+use fluvial_transfer::copy::copy;
+use fluvial_transfer::scan::{Scan, ScanHistory};
 use futures::future::try_join_all;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
@@ -130,7 +132,7 @@ async fn rescan(bench: &Bench, source: &Location, changes: Option<(&Scan, &[&str
         ..ScanHistory::default()
     };
     let mounts = [at_root(source.clone())[0].open().unwrap()];
-    fluvial_transfer::scan(&mounts, &bench.blocks(), history, CancellationToken::new()).await.unwrap()
+    fluvial_transfer::scan::scan(&mounts, &bench.blocks(), history, CancellationToken::new()).await.unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread")]

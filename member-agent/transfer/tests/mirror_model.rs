@@ -11,10 +11,11 @@ use std::time::{Duration, Instant};
 
 use fluvial_base::manifest::{Digest, Entry, RelativePath};
 use fluvial_runtime::PendingCalls;
-use fluvial_transfer::backend::Detail;
-use fluvial_transfer::copy::forget;
+use fluvial_stores::access::location::Location;
+use fluvial_stores::backend::Detail;
+use fluvial_stores::error::TransferError;
+use fluvial_transfer::copy::{CopyJob, CopyReport, copy, forget};
 use fluvial_transfer::kept::Keep;
-use fluvial_transfer::{CopyJob, CopyReport, Location, TransferError, copy};
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 

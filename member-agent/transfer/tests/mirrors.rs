@@ -9,9 +9,11 @@ use bytes::Bytes;
 use fluvial_base::file_report::{self, ReportedFile};
 use fluvial_base::manifest::{File, RelativePath};
 use fluvial_base::transfer::{Changes, Limit, MirrorRules};
-use fluvial_transfer::backend::Attributes;
-use fluvial_transfer::copy::Mode;
-use fluvial_transfer::{CopyJob, CopyReport, Location, ScanHistory, Verify, copy, remove_mirror};
+use fluvial_stores::access::location::Location;
+use fluvial_stores::backend::Attributes;
+use fluvial_transfer::copy::{CopyJob, CopyReport, Mode, Verify, copy};
+use fluvial_transfer::remove::remove_mirror;
+use fluvial_transfer::scan::ScanHistory;
 use tokio_util::sync::CancellationToken;
 
 use crate::incremental::rescan;
@@ -173,7 +175,7 @@ async fn one_change_among_thousands_costs_one_write_and_a_few_requests() {
             current,
             ..ScanHistory::default()
         };
-        fluvial_transfer::scan(
+        fluvial_transfer::scan::scan(
             &[at_root(location)[0].open().unwrap()],
             &bench.blocks(),
             history,
@@ -238,7 +240,7 @@ async fn attributes_follow_an_object_through_copies_renames_and_edits() {
         [(["a", "b"], "application/json"), (["a", "b"], "text/plain"), (["c", "d"], "text/plain")]
     {
         attributes.content_type = Some(content_type.into());
-        fluvial_transfer::remove_tree(&permit(&chain[0]).await).await.unwrap();
+        fluvial_transfer::remove::remove_tree(&permit(&chain[0]).await).await.unwrap();
         put(&chain[0], names[0], b"{}", &attributes).await;
         put(&chain[0], names[1], &bytes(1, 9 << 20), &attributes).await;
         for pair in chain.windows(2) {
@@ -388,7 +390,7 @@ async fn a_mirror_around_protected_paths_leaves_them_alone_and_reports_them() {
         write(&home, name, b"secret", 0o644, 1);
     }
     for name in ["keys", "absent", "token", "config/keys", "way/keys"] {
-        fluvial_transfer::access::protected::add(&home.join(name));
+        fluvial_stores::access::protected::add(&home.join(name));
     }
     let report = sync(&bench, &local(&source), &local(&home)).await;
     let rows = rows(&bench, &report);
@@ -399,7 +401,7 @@ async fn a_mirror_around_protected_paths_leaves_them_alone_and_reports_them() {
     assert_eq!(["notes", "config/other", "keys/key", "token"].map(read), ["theirs", "theirs", "secret", "secret"]);
     assert!(["keys/new", "absent", "way"].iter().all(|name| home.join(name).symlink_metadata().is_err()));
     assert_eq!((get(&local(&home), "token").await, get(&local(&home.join("keys")), "key").await), (None, None));
-    fluvial_transfer::remove_tree(&permit(&local(&home)).await).await.unwrap_err();
+    fluvial_transfer::remove::remove_tree(&permit(&local(&home)).await).await.unwrap_err();
     assert!(home.join("notes").exists());
 }
 
@@ -434,7 +436,7 @@ async fn a_pass_with_a_failed_file_removes_nothing_but_the_old_names_of_renamed_
         for target in &targets {
             sync(&bench, &source, target).await;
         }
-        fluvial_transfer::remove_tree(&permit(&direct).await).await.unwrap();
+        fluvial_transfer::remove::remove_tree(&permit(&direct).await).await.unwrap();
         put(&direct, new, b"all of them", &none).await;
         put(&direct, "after", b"before", &none).await;
         for target in &targets {

@@ -7,9 +7,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use fluvial_base::manifest::RelativePath;
-use fluvial_transfer::copy::copy_between;
-use fluvial_transfer::records::listing::OpenMount;
-use fluvial_transfer::{CopyReport, Journal, Location, Progress, TransferError, copy, discard};
+use fluvial_stores::access::location::Location;
+use fluvial_stores::error::TransferError;
+use fluvial_stores::open::OpenMount;
+use fluvial_transfer::copy::{CopyReport, Progress, copy, copy_between, discard};
+use fluvial_transfer::records::journal::Journal;
 
 use crate::support::hooked::Hooked;
 use crate::support::proxy::{Act, Proxy};
@@ -162,7 +164,7 @@ async fn a_cancelled_copy_does_not_wait_for_its_source_and_is_discarded_without_
         // Another job may now use the target.
         copy(job("2", source, target), bench.context()).await.unwrap();
         if to_s3 {
-            fluvial_transfer::remove_tree(&permit(&minio.location("x")).await).await.unwrap();
+            fluvial_transfer::remove::remove_tree(&permit(&minio.location("x")).await).await.unwrap();
         }
     }
 }

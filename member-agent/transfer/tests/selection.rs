@@ -7,8 +7,10 @@ use std::sync::Arc;
 
 use fluvial_base::file_report::FileReason;
 use fluvial_base::manifest::{Entry, RelativePath};
-use fluvial_transfer::backend::Reader;
-use fluvial_transfer::{Location, TransferError, copy};
+use fluvial_stores::access::location::Location;
+use fluvial_stores::backend::Reader;
+use fluvial_stores::error::TransferError;
+use fluvial_transfer::copy::copy;
 use nix::unistd::{Uid, setfsuid};
 use tokio::sync::mpsc;
 

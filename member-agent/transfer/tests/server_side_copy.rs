@@ -5,8 +5,8 @@ use std::sync::{Arc, Mutex};
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use fluvial_base::copy_options::CopyOptions;
-use fluvial_transfer::copy::Mode;
-use fluvial_transfer::{CopyJob, CopyReport, Location, Verify, copy};
+use fluvial_stores::access::location::Location;
+use fluvial_transfer::copy::{CopyJob, CopyReport, Mode, Verify, copy};
 
 use crate::support::proxy::{Act, ProxiedRequest, Proxy};
 use crate::support::*;
@@ -44,7 +44,7 @@ async fn copied(
     copy(job("3", minio.location("other"), local(&bench.path("back"))), bench.context()).await.unwrap();
     assert_same(&bench.path("source"), &bench.path("back"));
     for prefix in ["home", "other"] {
-        fluvial_transfer::remove_tree(&permit(&minio.location(prefix)).await).await.unwrap();
+        fluvial_transfer::remove::remove_tree(&permit(&minio.location(prefix)).await).await.unwrap();
     }
     let copies = *copies.lock().unwrap();
     Seen { report, gets, copies }

@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 
 use fluvial_base::manifest::RelativePath;
-use fluvial_transfer::backend::Detail;
-use fluvial_transfer::{Access, Location, TransferError};
+use fluvial_stores::access::location::{Access, Location};
+use fluvial_stores::backend::Detail;
+use fluvial_stores::error::TransferError;
 
 use crate::contract::reads::{arrives, files_of, make, reads};
 use crate::contract::{listed, path};

@@ -6,10 +6,10 @@ use std::sync::{Arc, Mutex};
 
 use fluvial_base::manifest::RelativePath;
 use fluvial_base::transfer::MirrorRules;
-use fluvial_transfer::backend::StorageBackend;
-use fluvial_transfer::copy::{Mode, copy_between};
-use fluvial_transfer::records::listing::OpenMount;
-use fluvial_transfer::{CopyContext, CopyJob, CopyReport, TransferError, copy};
+use fluvial_stores::backend::StorageBackend;
+use fluvial_stores::error::TransferError;
+use fluvial_stores::open::OpenMount;
+use fluvial_transfer::copy::{CopyContext, CopyJob, CopyReport, Mode, copy, copy_between};
 
 use crate::support::hooked::{Call, Hooked};
 use crate::support::*;

@@ -86,7 +86,7 @@ fn environment(machine: &str) -> Vec<(String, String)> {
         ("AWS_ACCESS_KEY_ID", machine),
         ("AWS_SECRET_ACCESS_KEY", MemoryS3::KEY),
         ("AWS_EC2_METADATA_DISABLED", "true"),
-        ("RUST_LOG", "warn,fluvial_transfer=debug,fluvial_member_agent=info"),
+        ("RUST_LOG", "warn,fluvial_stores=debug,fluvial_transfer=debug,fluvial_member_agent=info"),
     ];
     variables.map(|(name, value)| (name.to_owned(), value.to_owned())).into()
 }

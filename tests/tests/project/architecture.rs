@@ -79,10 +79,15 @@ const ALLOWED_DEPENDENCIES: &[AllowedDependencies] = &[
         why: "the etcd store shares the Raft store's trait, catalog and contract tests, and must not depend on the hub",
     },
     AllowedDependencies {
+        from: "fluvial-stores",
+        to: &["fluvial-base", "fluvial-certs", "fluvial-runtime"],
+        why: "the store clients know nothing of copies, and a change to a copy must not recompile them",
+    },
+    AllowedDependencies {
         from: "fluvial-transfer",
         to: &[
+            "fluvial-stores",
             "fluvial-blocks",
-            "fluvial-certs",
             "fluvial-checksums",
             "fluvial-base",
             "fluvial-proto",
@@ -92,7 +97,7 @@ const ALLOWED_DEPENDENCIES: &[AllowedDependencies] = &[
     },
     AllowedDependencies {
         from: "fluvial-contents",
-        to: &["fluvial-base", "fluvial-transfer"],
+        to: &["fluvial-base", "fluvial-stores", "fluvial-transfer"],
         why: "it reads files as a copy does, and knows no API kind",
     },
     AllowedDependencies {
@@ -102,18 +107,25 @@ const ALLOWED_DEPENDENCIES: &[AllowedDependencies] = &[
     },
     AllowedDependencies {
         from: "fluvial-backup",
-        to: &["fluvial-base", "fluvial-runtime", "fluvial-transfer"],
+        to: &["fluvial-base", "fluvial-runtime", "fluvial-stores", "fluvial-transfer"],
         why: "backups only read and write storage backends, and sit below the agent",
     },
     AllowedDependencies {
         from: "fluvial-engine",
-        to: &["fluvial-base", "fluvial-proto", "fluvial-runtime", "fluvial-transfer"],
-        why: "mount → engine → transfer, never back",
+        to: &["fluvial-base", "fluvial-proto", "fluvial-runtime", "fluvial-stores", "fluvial-transfer"],
+        why: "mount → engine → transfer → stores, never back",
     },
     AllowedDependencies {
         from: "fluvial-mount",
-        to: &["fluvial-base", "fluvial-proto", "fluvial-runtime", "fluvial-engine", "fluvial-transfer"],
-        why: "mount → engine → transfer, never back",
+        to: &[
+            "fluvial-base",
+            "fluvial-proto",
+            "fluvial-runtime",
+            "fluvial-engine",
+            "fluvial-stores",
+            "fluvial-transfer",
+        ],
+        why: "mount → engine → transfer → stores, never back",
     },
     AllowedDependencies {
         from: "fluvial-operator",
@@ -133,6 +145,7 @@ const ALLOWED_DEPENDENCIES: &[AllowedDependencies] = &[
             "fluvial-contents",
             "fluvial-iceberg",
             "fluvial-engine",
+            "fluvial-stores",
             "fluvial-transfer",
             "fluvial-mount",
             "fluvial-operator",
@@ -238,6 +251,7 @@ const ALLOWED_DEPENDENCIES: &[AllowedDependencies] = &[
             "fluvial-hub",
             "fluvial-backup",
             "fluvial-engine",
+            "fluvial-stores",
             "fluvial-transfer",
             "fluvial-mount",
             "fluvial-operator",
@@ -269,6 +283,7 @@ const ALLOWED_DEPENDENCIES: &[AllowedDependencies] = &[
             "fluvial-hub",
             "fluvial-backup",
             "fluvial-engine",
+            "fluvial-stores",
             "fluvial-transfer",
             "fluvial-mount",
             "fluvial-operator",

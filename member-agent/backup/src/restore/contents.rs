@@ -9,8 +9,9 @@ use std::sync::Mutex;
 use fluvial_base::file_report::{FileReason, ReportedFile};
 use fluvial_base::manifest::RelativePath;
 use fluvial_base::poison::Locked as _;
+use fluvial_stores::error::TransferError;
+use fluvial_transfer::records::blocks::BlockStore;
 use fluvial_transfer::records::listing::{Listed, Listing};
-use fluvial_transfer::{BlockStore, TransferError};
 use rusqlite::{Connection, params};
 use tempfile::TempDir;
 

@@ -3,12 +3,13 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use fluvial_base::backends::Capabilities;
 use fluvial_base::manifest::RelativePath;
 use fluvial_macros::dyn_async;
-use fluvial_transfer::TransferError;
-use fluvial_transfer::backend::local::blocking;
-use fluvial_transfer::backend::readonly::Source;
-use fluvial_transfer::backend::{Capabilities, Detail, Found, Tag};
+use fluvial_stores::backend::local::blocking;
+use fluvial_stores::backend::readonly::Source;
+use fluvial_stores::backend::{Detail, Found, Tag};
+use fluvial_stores::error::TransferError;
 use fluvial_transfer::records::listing::Listed;
 use rustic_core::repofile::BlobType;
 use tokio::sync::mpsc;

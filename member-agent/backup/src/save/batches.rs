@@ -5,10 +5,11 @@ use std::sync::Arc;
 
 use fluvial_base::file_report::FileReason;
 use fluvial_base::manifest::RelativePath;
-use fluvial_transfer::TransferError;
-use fluvial_transfer::backend::Detail;
-use fluvial_transfer::backend::local::on_one_thread;
-use fluvial_transfer::records::listing::{Listed, OpenMount};
+use fluvial_stores::backend::Detail;
+use fluvial_stores::backend::local::on_one_thread;
+use fluvial_stores::error::TransferError;
+use fluvial_stores::open::OpenMount;
+use fluvial_transfer::records::listing::Listed;
 
 use super::contents::{Backup, LARGE_FILE_MEMORY, Stored, Task, store_batch};
 use super::parent::{Parent, ParentFile};

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use fluvial_base::file_report::{FileReason, ReportedFile};
 use fluvial_base::manifest::{Digest, Entry};
-use fluvial_transfer::TransferError;
+use fluvial_stores::error::TransferError;
 use fluvial_transfer::records::listing::{Listed, Listing};
 use futures::future::join_all;
 use rustic_core::DataId;

@@ -6,7 +6,7 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use fluvial_base::poison::{IgnorePoison as _, Locked as _};
-use fluvial_transfer::TransferError;
+use fluvial_stores::error::TransferError;
 use tokio::runtime::Handle;
 
 use super::pack::{IndexFile, IndexedPack, Pack};

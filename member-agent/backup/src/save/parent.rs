@@ -4,7 +4,7 @@ use std::cmp::Ordering;
 use std::sync::Arc;
 
 use fluvial_base::manifest::{Digest, Entry, RelativePath, Selection};
-use fluvial_transfer::backend::Tag;
+use fluvial_stores::backend::Tag;
 use fluvial_transfer::records::listing::Listed;
 use rustic_core::DataId;
 use rustic_core::repofile::{NodeType, SnapshotFile};

@@ -6,8 +6,9 @@ use bytes::Bytes;
 use fluvial_base::causes::chain;
 use fluvial_base::file_report::FileReason;
 use fluvial_base::manifest::{DIRECTORY_MODE, Entry};
-use fluvial_transfer::TransferError;
-use fluvial_transfer::records::listing::{Listed, OpenMount};
+use fluvial_stores::error::TransferError;
+use fluvial_stores::open::OpenMount;
+use fluvial_transfer::records::listing::Listed;
 
 use super::parent::ParentFile;
 

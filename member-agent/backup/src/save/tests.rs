@@ -3,7 +3,9 @@
 
 use std::fs;
 
-use fluvial_transfer::{CopyContext, Journal, Location, Progress};
+use fluvial_stores::access::location::Location;
+use fluvial_transfer::copy::{CopyContext, Progress};
+use fluvial_transfer::records::journal::Journal;
 use serde_json::{Value, json};
 
 use super::*;

@@ -1,6 +1,6 @@
 //! Builds a snapshot's trees from nodes in path order. Only the open directories are in memory, each as its JSON.
 
-use fluvial_transfer::TransferError;
+use fluvial_stores::error::TransferError;
 use rustic_core::repofile::{Metadata, Node, NodeType};
 use rustic_core::{DataId, TreeId, jiff};
 

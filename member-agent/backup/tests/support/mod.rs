@@ -15,8 +15,11 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use fluvial_backup::{BackupError, Dataset, Meter, Repository, Restore, Restored, Save, Saved, Target, restore, save};
 use fluvial_base::manifest::RelativePath;
-use fluvial_transfer::records::listing::OpenMount;
-use fluvial_transfer::{BlockStore, CopyContext, Journal, Location, Progress};
+use fluvial_stores::access::location::Location;
+use fluvial_stores::open::OpenMount;
+use fluvial_transfer::copy::{CopyContext, Progress};
+use fluvial_transfer::records::blocks::BlockStore;
+use fluvial_transfer::records::journal::Journal;
 use tempfile::TempDir;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;

@@ -8,8 +8,8 @@ use fluvial_base::cache::DatasetKey;
 use fluvial_base::manifest::{RelativePath, Root};
 use fluvial_base::poison::Locked as _;
 use fluvial_runtime::failover::Health;
+use fluvial_stores::open::OpenMount;
 use fluvial_transfer::ranges::RangeChecker;
-use fluvial_transfer::records::listing::OpenMount;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::config::PART_BYTES;

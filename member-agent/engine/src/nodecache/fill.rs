@@ -4,8 +4,8 @@
 use std::sync::Arc;
 
 use fluvial_base::manifest::{Entry, RelativePath};
-use fluvial_transfer::backend::{Detail, Found, LISTING_QUEUE};
-use fluvial_transfer::records::listing::OpenMount;
+use fluvial_stores::backend::{Detail, Found, LISTING_QUEUE};
+use fluvial_stores::open::OpenMount;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 

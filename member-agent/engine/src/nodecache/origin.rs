@@ -10,9 +10,10 @@ use fluvial_base::cache::DatasetKey;
 use fluvial_base::manifest::{Digest, Entry, RelativePath, Root};
 use fluvial_base::poison::Locked as _;
 use fluvial_runtime::failover::{Health, first_success};
-use fluvial_transfer::backend::{Found, Reader, Tag};
+use fluvial_stores::backend::{Found, Reader, Tag};
+use fluvial_stores::error::TransferError;
+use fluvial_transfer::hashing::digest::read_digest;
 use fluvial_transfer::ranges::{Effort, FileToCheck, RangeChecker};
-use fluvial_transfer::{TransferError, read_digest};
 use tokio::sync::OnceCell;
 
 use super::config::PART_BYTES;

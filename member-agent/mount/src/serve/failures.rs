@@ -9,7 +9,7 @@ use fluvial_base::causes::chain;
 use fluvial_base::problem::Problem;
 use fluvial_base::reason::Reason;
 use fluvial_engine::EngineError;
-use fluvial_transfer::TransferError;
+use fluvial_stores::error::TransferError;
 use tokio::time::Instant;
 
 use crate::files::SOURCE_TIMEOUT;

@@ -12,8 +12,8 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use fluvial_base::manifest::RelativePath;
-use fluvial_transfer::access::protected::Protected;
-use fluvial_transfer::backend::written_mode;
+use fluvial_stores::access::protected::Protected;
+use fluvial_stores::backend::written_mode;
 use nix::fcntl::{AtFlags, FallocateFlags, OFlag, OpenHow, RenameFlags, ResolveFlag, fallocate, openat2, renameat2};
 use nix::libc;
 use nix::sys::stat::{FileStat, Mode, UtimensatFlags, fchmod, fstat, fstatat, futimens, mkdirat, utimensat};

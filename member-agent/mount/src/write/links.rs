@@ -4,7 +4,7 @@ use std::io;
 use std::path::{Component, Path};
 
 use fluvial_base::manifest::RelativePath;
-use fluvial_transfer::backend::check_link;
+use fluvial_stores::backend::check_link;
 use nix::libc;
 
 use crate::write::backend::{Kind, WritableBackend, errno};

@@ -19,10 +19,11 @@ use std::time::{Instant, SystemTime};
 
 use fluvial_base::manifest::{Entry, File as FileEntry, RelativePath};
 use fluvial_base::poison::Locked as _;
-use fluvial_transfer::backend::objects::Objects;
-use fluvial_transfer::backend::objects::live::{Level, MAX_SERVER_SIDE_COPY_BYTES};
-use fluvial_transfer::backend::{Found, Reader, StorageBackend, Tag};
-use fluvial_transfer::{Location, TransferError};
+use fluvial_stores::access::location::Location;
+use fluvial_stores::backend::objects::Objects;
+use fluvial_stores::backend::objects::live::{Level, MAX_SERVER_SIDE_COPY_BYTES};
+use fluvial_stores::backend::{Found, Reader, StorageBackend, Tag};
+use fluvial_stores::error::TransferError;
 use nix::libc;
 use tokio::runtime::Handle;
 

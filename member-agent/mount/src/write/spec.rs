@@ -9,8 +9,10 @@ use std::sync::Arc;
 use fluvial_base::causes::chain;
 use fluvial_base::manifest::RelativePath;
 use fluvial_base::owner::Owner;
-use fluvial_transfer::access::protected::Protected;
-use fluvial_transfer::{Location, TransferContext, TransferError};
+use fluvial_stores::access::context::TransferContext;
+use fluvial_stores::access::location::Location;
+use fluvial_stores::access::protected::Protected;
+use fluvial_stores::error::TransferError;
 use serde::{Deserialize, Serialize};
 use tokio::runtime::Handle;
 
@@ -45,7 +47,7 @@ pub struct WriteTargetSpec {
     /// In a mirror, the paths of files that do not belong to the dataset. The mount hides them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub hidden: Vec<RelativePath>,
-    /// For a directory: the [protected](fluvial_transfer::access::protected) paths, relative to the directory. The
+    /// For a directory: the [protected](fluvial_stores::access::protected) paths, relative to the directory. The
     /// agent sends them, because only the agent knows them all.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub protected: Vec<String>,

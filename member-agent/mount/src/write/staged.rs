@@ -37,8 +37,8 @@ use std::time::{Duration, SystemTime};
 use bytes::Bytes;
 use fluvial_base::manifest::{File as FileEntry, RelativePath};
 use fluvial_base::poison::{IgnorePoison as _, Locked as _};
-use fluvial_transfer::backend::objects::live::MAX_SERVER_SIDE_COPY_BYTES;
-use fluvial_transfer::backend::{Reader, Tag};
+use fluvial_stores::backend::objects::live::MAX_SERVER_SIDE_COPY_BYTES;
+use fluvial_stores::backend::{Reader, Tag};
 use nix::fcntl::{FallocateFlags, fallocate};
 use nix::libc;
 

@@ -6,9 +6,9 @@ use bytes::Bytes;
 use fluvial_engine::PART_BYTES;
 use fluvial_model::manifest::{Entry, File, RelativePath};
 use fluvial_model::routing::reads::DatasetVersion;
-use fluvial_transfer::TransferError;
-use fluvial_transfer::backend::{Found, Reader, Tag};
-use fluvial_transfer::records::listing::OpenMount;
+use fluvial_stores::backend::{Found, Reader, Tag};
+use fluvial_stores::error::TransferError;
+use fluvial_stores::open::OpenMount;
 use quick_cache::sync::Cache;
 
 use super::error::ReadError;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use fluvial_model::manifest::path::MAX_DEPTH;
 use fluvial_model::manifest::{BlockHash, File, Item, Node, PageEntry, RelativePath, Root, decode};
-use fluvial_transfer::BlockStore;
+use fluvial_transfer::records::blocks::BlockStore;
 use quick_cache::Weighter;
 use quick_cache::sync::Cache;
 

@@ -15,8 +15,8 @@ use fluvial_model::protocol::desired::FolderAccess;
 use fluvial_model::protocol::report::Problem;
 use fluvial_mount::write::backend::{Attr, CreateAttrs, Kind as EntryKind, OpenFile, OpenMode, WritableBackend as _};
 use fluvial_mount::write::directory::Directory;
-use fluvial_transfer::access::protected::{self, Protected};
-use fluvial_transfer::backend::local::{is_temporary, temporary_name};
+use fluvial_stores::access::protected::{self, Protected};
+use fluvial_stores::backend::local::{is_temporary, temporary_name};
 
 use super::target::{Draft, Target, io_problem, parents};
 
@@ -298,7 +298,7 @@ impl Target for Folder {
             tree.admit_replacing(&from)?;
             tree.admit_replacing(&to)?;
             if let Kind::Symlink { target } = tree.kind(&from)? {
-                fluvial_transfer::backend::check_link(&to, &target)
+                fluvial_stores::backend::check_link(&to, &target)
                     .map_err(|why| io::Error::new(ErrorKind::InvalidInput, why))?;
             }
             tree.move_to(&from, &to, true)

@@ -8,7 +8,7 @@ use fluvial_model::datasets::writes::{Kind, Listed, NewFile};
 use fluvial_model::manifest::RelativePath;
 use fluvial_model::protocol::report::Problem;
 use fluvial_model::reason::Reason;
-use fluvial_transfer::backend::check_link;
+use fluvial_stores::backend::check_link;
 
 use crate::reconciler::report::WorkError;
 

@@ -8,10 +8,11 @@ use bytes::Bytes;
 use fluvial_macros::dyn_async;
 use fluvial_model::manifest::{Entry, RelativePath};
 use fluvial_mount::device;
-use fluvial_transfer::backend::local::LocalBackend;
-use fluvial_transfer::backend::readonly::Source;
-use fluvial_transfer::backend::{Detail, Found, LISTING_QUEUE, Reader as _, Tag};
-use fluvial_transfer::{Access, TransferError};
+use fluvial_stores::access::location::Access;
+use fluvial_stores::backend::local::LocalBackend;
+use fluvial_stores::backend::readonly::Source;
+use fluvial_stores::backend::{Detail, Found, LISTING_QUEUE, Reader as _, Tag};
+use fluvial_stores::error::TransferError;
 use tokio::sync::mpsc;
 
 use super::registry::{Engines, Serving};

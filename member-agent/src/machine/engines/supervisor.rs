@@ -15,7 +15,7 @@ use fluvial_model::engines::{
     self, Component, ComponentReport, Definition, EngineMount, EngineWork, Exits, Node, NodeReport, Plan, Role, Usage,
 };
 use fluvial_mount::device;
-use fluvial_transfer::access::protected::{self, Protected, real_path};
+use fluvial_stores::access::protected::{self, Protected, real_path};
 use tokio::sync::watch;
 use tokio::time::Instant;
 

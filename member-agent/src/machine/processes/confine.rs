@@ -20,9 +20,9 @@ use std::time::Duration;
 
 use fluvial_model::protocol::desired::{FolderAccess, JOB_MOUNTS, ProcessWork};
 use fluvial_mount::device::FS_TYPE;
-use fluvial_transfer::access::data_dirs::{AGENT_ENTRIES, is_data_dir};
-use fluvial_transfer::access::mount_table::listed_below;
-use fluvial_transfer::access::protected::{self, Protected, outermost, real_path};
+use fluvial_stores::access::data_dirs::{AGENT_ENTRIES, is_data_dir};
+use fluvial_stores::access::mount_table::listed_below;
+use fluvial_stores::access::protected::{self, Protected, outermost, real_path};
 use nix::libc;
 use nix::mount::MsFlags;
 use nix::sched::{CloneFlags, unshare};

@@ -6,8 +6,8 @@ use std::io;
 use std::os::unix::fs::{FileTypeExt as _, PermissionsExt as _, symlink};
 use std::path::{Path, PathBuf};
 
-use fluvial_transfer::access::mount_table::listed_below;
-use fluvial_transfer::access::protected::{outermost, real_path};
+use fluvial_stores::access::mount_table::listed_below;
+use fluvial_stores::access::protected::{outermost, real_path};
 use nix::errno::Errno;
 use nix::mount::{MsFlags, mount};
 

@@ -9,8 +9,8 @@ use std::sync::Arc;
 
 use fluvial_model::protocol::desired::Endpoint;
 use fluvial_model::source_filter::Matcher;
-use fluvial_transfer::access::mount_table::{MountLine, mounted_below};
-use fluvial_transfer::access::protected::{self, Protected, real_path};
+use fluvial_stores::access::mount_table::{MountLine, mounted_below};
+use fluvial_stores::access::protected::{self, Protected, real_path};
 use notify::event::{CreateKind, ModifyKind, RemoveKind};
 use notify::{Config, ErrorKind, Event, EventKind, EventKindMask, RecommendedWatcher, RecursiveMode, Watcher as _};
 use tokio::sync::mpsc;
@@ -210,7 +210,7 @@ mod tests {
     fn folder(fs_type: &str) -> Result<Folder, String> {
         let source = serde_json::json!({ "uri": "file:///data", "path": "top", "filter": { "exclude": ["*.tmp"] } });
         let line = format!("1 1 8:0 / /data/below rw - {fs_type} disk rw");
-        let mounts = fluvial_transfer::access::mount_table::listed_below(&line, Path::new("/"));
+        let mounts = fluvial_stores::access::mount_table::listed_below(&line, Path::new("/"));
         Folder::new(&serde_json::from_value(source).unwrap(), &Place { root: "/data".into(), inode: None, mounts })
     }
 

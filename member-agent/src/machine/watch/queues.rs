@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use fluvial_model::datasets::notification::{changed_objects, paths_in};
 use fluvial_model::poison::Locked as _;
 use fluvial_model::protocol::desired::Endpoint;
-use fluvial_transfer::access::sqs::{Message, Queue, QueueError};
+use fluvial_stores::access::sqs::{Message, Queue, QueueError};
 
 use super::inbox::Inbox;
 

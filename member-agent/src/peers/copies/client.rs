@@ -8,7 +8,7 @@ use fluvial_model::causes::chain;
 use fluvial_model::protocol::desired::{Endpoint, MigrateWork};
 use fluvial_proto::clients::{CopyServiceClient, RequestStream};
 use fluvial_proto::v1;
-use fluvial_transfer::backend::limited::Limit;
+use fluvial_stores::backend::limited::Limit;
 use fluvial_transfer::copy::{Cluster, Order, Replies, Settings};
 use futures::{StreamExt as _, stream};
 use tokio::sync::mpsc;

@@ -10,15 +10,16 @@ use fluvial_model::backends::{self, Capabilities};
 use fluvial_model::file_report::ReportedFile;
 use fluvial_model::manifest::{Digest, Entry, File, RelativePath};
 use fluvial_proto::v1;
-use fluvial_transfer::backend::bucket::Bucket;
-use fluvial_transfer::backend::local::is_temporary;
-use fluvial_transfer::backend::owners::{BATCH, OwnerChange, Owners, Ownership, SetOwners};
-use fluvial_transfer::backend::readonly::Source as _;
-use fluvial_transfer::backend::relay::Relay;
-use fluvial_transfer::backend::{
+use fluvial_stores::access::location::Access;
+use fluvial_stores::backend::bucket::Bucket;
+use fluvial_stores::backend::local::is_temporary;
+use fluvial_stores::backend::owners::{BATCH, OwnerChange, Owners, Ownership, SetOwners};
+use fluvial_stores::backend::readonly::Source as _;
+use fluvial_stores::backend::relay::Relay;
+use fluvial_stores::backend::{
     Attributes, Detail, Download, Found, PartLimits, RESERVED_NAME, Reader, StorageBackend, Tag, TargetState, Written,
 };
-use fluvial_transfer::{Access, TransferError};
+use fluvial_stores::error::TransferError;
 use tokio::sync::mpsc;
 use tonic::transport::Channel;
 

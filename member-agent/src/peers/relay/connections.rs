@@ -11,7 +11,7 @@ use fluvial_model::backoff::Backoff;
 use fluvial_model::poison::Locked as _;
 use fluvial_proto::clients::RelayServiceClient;
 use fluvial_proto::v1;
-use fluvial_transfer::backend::limited::{Limit, Rate};
+use fluvial_stores::backend::limited::{Limit, Rate};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;

@@ -4,9 +4,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use fluvial_model::manifest::RelativePath;
-use fluvial_transfer::backend::Reader;
-use fluvial_transfer::backend::local::LocalBackend;
-use fluvial_transfer::{Location, Selection, SourceMount};
+use fluvial_stores::access::location::{Location, Selection, SourceMount};
+use fluvial_stores::backend::Reader;
+use fluvial_stores::backend::local::LocalBackend;
 use serde::{Deserialize, Serialize};
 use tonic::Status;
 

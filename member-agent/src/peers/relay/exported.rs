@@ -13,11 +13,12 @@ use fluvial_model::manifest::{Digest, Entry, RelativePath};
 use fluvial_model::protocol::desired::DatasetKey;
 use fluvial_model::uri::Uri;
 use fluvial_operator::pods::machines::folder_rule;
-use fluvial_transfer::backend::owners::{Owners, Ownership};
-use fluvial_transfer::backend::readonly::Source;
-use fluvial_transfer::backend::skipped::SkipLog;
-use fluvial_transfer::backend::{Attributes, Detail, Found, Tag};
-use fluvial_transfer::{Location, TransferError};
+use fluvial_stores::access::location::Location;
+use fluvial_stores::backend::owners::{Owners, Ownership};
+use fluvial_stores::backend::readonly::Source;
+use fluvial_stores::backend::skipped::SkipLog;
+use fluvial_stores::backend::{Attributes, Detail, Found, Tag};
+use fluvial_stores::error::TransferError;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 

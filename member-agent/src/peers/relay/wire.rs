@@ -6,10 +6,10 @@ use fluvial_model::causes::chain;
 use fluvial_model::file_report::{FileReason, ReportedFile};
 use fluvial_model::manifest::{Digest, Entry, File, RelativePath};
 use fluvial_proto::v1;
-use fluvial_transfer::TransferError;
-use fluvial_transfer::backend::owners::Ownership;
-use fluvial_transfer::backend::relay::{Chunk, Chunks};
-use fluvial_transfer::backend::{Attributes, Found, Tag, advice};
+use fluvial_stores::backend::owners::Ownership;
+use fluvial_stores::backend::relay::{Chunk, Chunks};
+use fluvial_stores::backend::{Attributes, Found, Tag, advice};
+use fluvial_stores::error::TransferError;
 use serde::{Deserialize, Serialize};
 use tonic::{Code, Status};
 
@@ -128,7 +128,7 @@ pub(super) fn attributes_from_wire(given: v1::RelayAttributes) -> Attributes {
         metadata: given.metadata.into_iter().collect(),
         tags: given.tags.into_iter().collect(),
         storage_class: None,
-        has_mode: fluvial_transfer::backend::HasMode(given.has_mode),
+        has_mode: fluvial_stores::backend::HasMode(given.has_mode),
         unread: given.unread,
     }
 }

@@ -7,9 +7,11 @@ use std::sync::{Arc, Mutex};
 use fluvial_model::manifest::{File, RelativePath};
 use fluvial_model::poison::Locked as _;
 use fluvial_proto::v1;
-use fluvial_transfer::backend::owners::{OwnerChange, Owners, Ownership};
-use fluvial_transfer::backend::{Attributes, StorageBackend, Tag, Written};
-use fluvial_transfer::{Access, Location, TransferContext, TransferError};
+use fluvial_stores::access::context::TransferContext;
+use fluvial_stores::access::location::{Access, Location};
+use fluvial_stores::backend::owners::{OwnerChange, Owners, Ownership};
+use fluvial_stores::backend::{Attributes, StorageBackend, Tag, Written};
+use fluvial_stores::error::TransferError;
 use serde::{Deserialize, Serialize};
 use tonic::Status;
 

@@ -13,9 +13,9 @@ use fluvial_model::poison::Locked as _;
 use fluvial_model::protocol::desired::{CacheWork, RelayedSource, RelayedSources};
 use fluvial_model::protocol::report::{CacheReport, Reach, Report};
 use fluvial_model::reason::Reason;
-use fluvial_transfer::Access;
-use fluvial_transfer::backend::readonly::ReadOnly;
-use fluvial_transfer::records::listing::OpenMount;
+use fluvial_stores::access::location::Access;
+use fluvial_stores::backend::readonly::ReadOnly;
+use fluvial_stores::open::OpenMount;
 use futures::future::{join_all, try_join_all};
 use tokio_util::task::AbortOnDropHandle;
 

@@ -8,7 +8,8 @@ use fluvial_engine::NodeCache;
 use fluvial_model::manifest::Root;
 use fluvial_model::protocol::report::Report;
 use fluvial_runtime::Turns;
-use fluvial_transfer::{BlockStore, TransferContext};
+use fluvial_stores::access::context::TransferContext;
+use fluvial_transfer::records::blocks::BlockStore;
 use tokio::time::MissedTickBehavior;
 
 use super::super::report::WorkError;

@@ -5,10 +5,11 @@ use std::time::Duration;
 use fluvial_model::causes::chain;
 use fluvial_model::protocol::report::Problem;
 use fluvial_model::reason::Reason;
-use fluvial_transfer::copy::STOP_LIMIT;
+use fluvial_stores::access::location::Access;
+use fluvial_stores::error::TransferError;
+use fluvial_stores::open::OpenMount;
+use fluvial_transfer::copy::{Phase, Progress, STOP_LIMIT};
 use fluvial_transfer::inspect::health::in_time;
-use fluvial_transfer::records::listing::OpenMount;
-use fluvial_transfer::{Access, Phase, Progress, TransferError};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -106,7 +107,7 @@ pub(super) async fn unless_unreadable<T>(
 #[cfg(test)]
 mod tests {
     use fluvial_model::manifest::RelativePath;
-    use fluvial_transfer::Location;
+    use fluvial_stores::access::location::Location;
     use tokio::time::Instant;
 
     use super::*;

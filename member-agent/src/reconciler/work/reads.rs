@@ -9,8 +9,10 @@ use fluvial_model::protocol::report::Problem;
 use fluvial_model::reason::Reason;
 use fluvial_model::routing::reads::DatasetVersion;
 use fluvial_model::storage_check::{CheckReport, CheckedCopy};
-use fluvial_transfer::records::listing::OpenMount;
-use fluvial_transfer::{Access, TransferContext, TransferError};
+use fluvial_stores::access::context::TransferContext;
+use fluvial_stores::access::location::Access;
+use fluvial_stores::error::TransferError;
+use fluvial_stores::open::OpenMount;
 
 use super::super::folders;
 use super::super::report::WorkError;
@@ -80,7 +82,7 @@ impl Requests {
     /// Checks that a location is writable, by writing and deleting a small file.
     pub(crate) async fn check_writable(&self, target: &Endpoint, mut secrets: Secrets) -> Result<(), WorkError> {
         self.admit_target(DatasetKey::default(), target, &mut secrets).await?;
-        match fluvial_transfer::probe(&locate::location(target, &secrets, &self.core.env.transfer)?, Access::Write)
+        match fluvial_stores::open::probe(&locate::location(target, &secrets, &self.core.env.transfer)?, Access::Write)
             .await
         {
             Err(

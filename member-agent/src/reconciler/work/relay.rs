@@ -6,10 +6,10 @@ use fluvial_model::protocol::desired::{MigrateWork, Pass, Relay, ServeWork};
 use fluvial_model::protocol::report::{Problem, Report};
 use fluvial_model::reason::Reason;
 use fluvial_model::routing::relays::EXPOSE;
-use fluvial_transfer::backend::Reader;
-use fluvial_transfer::backend::readonly::ReadOnly;
-use fluvial_transfer::records::listing::OpenMount;
-use fluvial_transfer::{Location, SourceMount};
+use fluvial_stores::access::location::{Location, SourceMount};
+use fluvial_stores::backend::Reader;
+use fluvial_stores::backend::readonly::ReadOnly;
+use fluvial_stores::open::OpenMount;
 use futures::FutureExt as _;
 
 use super::super::report::WorkError;

@@ -3,7 +3,7 @@
 use fluvial_model::claim::DIRECTORY;
 use fluvial_model::protocol::desired::MigrateWork;
 use fluvial_model::protocol::report::{MigrateReport, Report};
-use fluvial_transfer::backend::{Detail, Found};
+use fluvial_stores::backend::{Detail, Found};
 use tokio::sync::mpsc;
 
 use super::tasks::CopyTasks;

@@ -11,11 +11,11 @@ use fluvial_model::protocol::report::Problem;
 use fluvial_model::reason::Reason;
 use fluvial_model::tenancy::folders::{self, Found};
 use fluvial_model::uri::{CACHE_PREFIX, ENGINE_URI, Uri};
-use fluvial_transfer::backend::readonly::ReadOnly;
+use fluvial_stores::access::location::{Location, SourceMount};
+use fluvial_stores::backend::readonly::ReadOnly;
+use fluvial_stores::open::OpenMount;
 use fluvial_transfer::gate::folders::identify;
 use fluvial_transfer::kept::KeptVersion;
-use fluvial_transfer::records::listing::OpenMount;
-use fluvial_transfer::{Location, SourceMount};
 
 use super::super::report::WorkError;
 use super::context::Core;

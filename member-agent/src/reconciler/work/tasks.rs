@@ -9,7 +9,7 @@ use fluvial_engine::{Engine, NodeCache};
 use fluvial_model::copies::description::FoundCopy;
 use fluvial_model::protocol::report::Problem;
 use fluvial_runtime::Turns;
-use fluvial_transfer::Journal;
+use fluvial_transfer::records::journal::Journal;
 use tokio::sync::{Semaphore, mpsc};
 use tokio_util::task::AbortOnDropHandle;
 

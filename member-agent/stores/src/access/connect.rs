@@ -18,10 +18,10 @@ use rustls::{CertificateError, DigitallySignedStruct, RootCertStore, SignatureSc
 use tokio::runtime::{self, Handle};
 use url::Url;
 
-use crate::TransferError;
 use crate::access::context::TransferContext;
 use crate::access::location::Location;
 use crate::access::metadata_services::Resolver;
+use crate::error::TransferError;
 
 /// How long connecting may take.
 const CONNECT_LIMIT: Duration = Duration::from_secs(5);

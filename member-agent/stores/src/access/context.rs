@@ -19,7 +19,7 @@ pub struct TransferContext(Arc<Mutex<HashMap<TypeId, Arc<dyn Any + Send + Sync>>
 
 impl TransferContext {
     /// Returns the context's only value of type `T`, which the first call creates.
-    pub(crate) fn state<T: Default + Send + Sync + 'static>(&self) -> Arc<T> {
+    pub fn state<T: Default + Send + Sync + 'static>(&self) -> Arc<T> {
         let mut states = self.0.locked();
         let state = states.entry(TypeId::of::<T>()).or_insert_with(|| Arc::new(T::default()));
         Arc::clone(state).downcast().expect("each value is stored under the id of its own type")

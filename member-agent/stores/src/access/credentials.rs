@@ -40,8 +40,8 @@ use self::cache::Slot;
 use self::credential::Failure;
 use self::settings::{Resolved, Settings};
 pub use self::signer::{Signed, Signer};
-use crate::TransferError;
 use crate::access::location::Location;
+use crate::error::TransferError;
 
 /// The cloud whose credentials and signatures a store uses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -16,7 +16,7 @@ pub struct Environment {
 
 impl Environment {
     /// A variable's value. An empty one counts as not set.
-    pub(crate) fn get(&self, name: &str) -> Option<String> {
+    pub fn get(&self, name: &str) -> Option<String> {
         let value = self.given().map_or_else(|| std::env::var(name).ok(), |given| given.get(name).cloned());
         value.filter(|value| !value.is_empty())
     }

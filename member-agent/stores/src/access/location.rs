@@ -13,9 +13,9 @@ use fluvial_base::source_filter::SourceFilter;
 use secrecy::{ExposeSecret as _, SecretString};
 use serde::{Deserialize, Serialize};
 
-use crate::TransferError;
 use crate::access::context::TransferContext;
 use crate::access::environment::Environment;
+use crate::error::TransferError;
 
 /// A tree somewhere, such as `file:///dir` or `s3://bucket/prefix`. [`backends`] has the schemes and their options.
 #[derive(Clone, Default)]
@@ -60,7 +60,7 @@ pub struct Selection {
     #[serde(skip)]
     pub link_boundary: Option<PathBuf>,
     /// An earlier version that the copy keeps, and the URI of the directory with that version's saved files. The agent
-    /// opens the version as a [`crate::kept::KeptVersion`].
+    /// opens the version as a `fluvial_transfer::kept::KeptVersion`.
     #[serde(skip)]
     pub version: Option<(Root, String)>,
     /// Whether the copy that keeps `version` is known to have damaged files.
@@ -126,7 +126,7 @@ impl Location {
     }
 
     /// Returns the server and path that the location's URI and options name, without resolving links or host names.
-    pub(crate) fn place(&self) -> Option<Place> {
+    pub fn place(&self) -> Option<Place> {
         let mut options = self.options.clone();
         options.extend(self.option("endpoint").map(|endpoint| ("endpoint".to_owned(), endpoint.to_owned())));
         // The endpoint was copied above even if it is secret. The values of other secret options stay hidden.
@@ -140,14 +140,14 @@ impl Location {
     }
 
     /// An option, secret or not.
-    pub(crate) fn option(&self, key: &str) -> Option<&str> {
+    pub fn option(&self, key: &str) -> Option<&str> {
         let secret = self.secrets.get(key).map(|secret| secret.expose_secret());
         secret.or_else(|| self.options.get(key).map(String::as_str))
     }
 
     /// For a source that is a single file: returns the name that an option gives the file in listings, or `None` if the
     /// file keeps its own name.
-    pub(crate) fn file_name(&self) -> Result<Option<RelativePath>, TransferError> {
+    pub fn file_name(&self) -> Result<Option<RelativePath>, TransferError> {
         let Some(name) = self.option(backends::FILE_NAME_OPTION) else { return Ok(None) };
         let invalid = |error| self.bad(format!("the option `{}` must be a name: {error}", backends::FILE_NAME_OPTION));
         RelativePath::root().join(name).map(Some).map_err(invalid)
@@ -195,12 +195,12 @@ impl Location {
     }
 
     /// Builds the error that says why this location is invalid. Its URI is redacted.
-    pub(crate) fn bad(&self, why: impl Into<String>) -> TransferError {
+    pub fn bad(&self, why: impl Into<String>) -> TransferError {
         TransferError::BadLocation { uri: self.redacted(), why: why.into() }
     }
 
     /// Splits the URI into its scheme and the text after `://`.
-    pub(crate) fn split(&self) -> Result<(&str, &str), TransferError> {
+    pub fn split(&self) -> Result<(&str, &str), TransferError> {
         self.uri
             .split_once("://")
             .ok_or_else(|| self.bad("it has no scheme; write `file:///dir` or `s3://bucket/prefix`"))
@@ -208,7 +208,7 @@ impl Location {
 
     /// Returns the directory of a `file` URI, given `rest`, the text after `://`. The text is not percent-decoded, so
     /// that every file name can be written.
-    pub(crate) fn directory(&self, rest: &str) -> Result<PathBuf, TransferError> {
+    pub fn directory(&self, rest: &str) -> Result<PathBuf, TransferError> {
         if !rest.starts_with('/') {
             return Err(self.bad("a file location needs an absolute path, as in `file:///dir`"));
         }

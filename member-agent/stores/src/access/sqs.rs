@@ -12,8 +12,9 @@ use url::Url;
 
 use crate::access::connect::innermost;
 use crate::access::credentials::{Account, Cloud, Signer};
+use crate::access::location::Location;
 use crate::access::metadata_services;
-use crate::{Location, TransferError};
+use crate::error::TransferError;
 
 /// How soon a message that is not deleted is offered again.
 const VISIBILITY_SECONDS: u32 = 5;

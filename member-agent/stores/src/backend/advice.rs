@@ -1,4 +1,4 @@
-//! The remedies that [`TransferError::Refused`](crate::TransferError::Refused) gives for a store's refusals.
+//! The remedies that [`TransferError::Refused`](crate::error::TransferError::Refused) gives for a store's refusals.
 
 /// The code of the error for reading an archived object, on every store.
 pub const ARCHIVED_CODE: &str = "InvalidObjectState";

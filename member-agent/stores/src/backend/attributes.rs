@@ -90,7 +90,7 @@ pub struct Attributes {
 
 impl Attributes {
     /// The content type of a path's extension.
-    pub(crate) fn type_of(path: &RelativePath) -> Option<String> {
+    pub fn type_of(path: &RelativePath) -> Option<String> {
         mime_guess::from_path(path.as_str()).first_raw().filter(|kind| *kind != UNTYPED).map(str::to_owned)
     }
 
@@ -105,7 +105,7 @@ impl Attributes {
     }
 
     /// The names of the headers, and of the other kinds of attributes, in which `other` differs from these.
-    pub(crate) fn differences(&self, other: &Self) -> Vec<&'static str> {
+    pub fn differences(&self, other: &Self) -> Vec<&'static str> {
         let [mut own, mut other] = [self.clone(), other.clone()];
         for attributes in [&mut own, &mut other] {
             attributes.content_type.take_if(|kind| kind == UNTYPED_IN_S3);

@@ -4,7 +4,7 @@ use fluvial_base::archive::{BucketSettings, RestoreTier};
 use fluvial_base::manifest::RelativePath;
 use fluvial_macros::dyn_async;
 
-use crate::TransferError;
+use crate::error::TransferError;
 
 /// How far the restore of an object has come.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

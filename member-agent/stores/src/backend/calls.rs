@@ -13,8 +13,8 @@ use tokio::task::JoinError;
 use tokio_util::task::TaskTracker;
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
-use crate::TransferError;
 use crate::access::context::TransferContext;
+use crate::error::TransferError;
 
 /// How long to wait for in-flight calls before failing with a retryable error: enough for one part on a slow disk or
 /// link.
@@ -26,17 +26,17 @@ struct Targets(Mutex<HashMap<String, Weak<TaskTracker>>>);
 
 /// The in-flight calls on one target.
 #[derive(Clone, Default)]
-pub(crate) struct Calls(Arc<TaskTracker>);
+pub struct Calls(Arc<TaskTracker>);
 
 /// Counts a call as in flight until dropped.
-pub(crate) struct Call {
+pub struct Call {
     _counted: TaskTrackerToken,
     _known: Calls,
 }
 
 impl Calls {
     /// Returns the tracker shared by all backends with this name and this context.
-    pub(crate) fn of(target: &str, context: &TransferContext) -> Self {
+    pub fn of(target: &str, context: &TransferContext) -> Self {
         let state = context.state::<Targets>();
         let mut targets = state.0.locked();
         targets.retain(|_, calls| calls.strong_count() > 0);
@@ -46,7 +46,7 @@ impl Calls {
     }
 
     /// Counts a new call as in flight until the returned guard is dropped.
-    pub(crate) fn begin(&self) -> Call {
+    pub fn begin(&self) -> Call {
         Call { _counted: self.0.token(), _known: self.clone() }
     }
 

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use fluvial_base::poison::Locked as _;
 
-use crate::TransferError;
+use crate::error::TransferError;
 
 /// How long a result is trusted. It expires because the server behind an address may be replaced.
 const VALIDITY: Duration = Duration::from_hours(1);

@@ -7,7 +7,8 @@ use fluvial_base::causes::chain;
 use fluvial_base::manifest::RelativePath;
 
 use super::Reader;
-use crate::{Access, TransferError};
+use crate::access::location::Access;
+use crate::error::TransferError;
 
 /// Whether an error is one that damage at the store would cause: a broken response or a server error, but not
 /// throttling.
@@ -21,7 +22,7 @@ fn may_be_damage(error: &TransferError) -> bool {
 /// and the error becomes [`TransferError::Unreadable`].
 ///
 /// `others` returns other files of the store. If there are any, the store counts as up only if it serves one of them.
-pub(crate) async fn read_or_blame_file<T, F>(
+pub async fn read_or_blame_file<T, F>(
     backend: &dyn Reader,
     path: &RelativePath,
     others: impl FnOnce() -> Vec<RelativePath> + Send,
@@ -39,7 +40,7 @@ where
 
 /// Retries a read that failed with `first`, as part of [`read_or_blame_file`]. Returns `Unreadable` if it fails again
 /// although the store is up before and after the retry.
-pub(crate) async fn blame_after<T, F>(
+pub async fn blame_after<T, F>(
     first: TransferError,
     backend: &dyn Reader,
     path: &RelativePath,

@@ -7,7 +7,7 @@
 use fluvial_base::file_report::FileReason;
 
 use super::advice::{ARCHIVED_CODE, CUSTOMER_KEY, KMS, LOCKED, POLICY, REPLACING, UNPACKED};
-use crate::TransferError;
+use crate::error::TransferError;
 
 impl TransferError {
     /// Why a file cannot be read, if this error of a read concerns only that file.
@@ -30,7 +30,7 @@ impl TransferError {
     }
 
     /// Whether this write error is known to concern only one file: its name, its size, or an entry that is in its way.
-    pub(crate) fn refuses_file(&self) -> bool {
+    pub fn refuses_file(&self) -> bool {
         use nix::libc::{EFBIG, EILSEQ, EINVAL, EISDIR, ENAMETOOLONG, ENOTDIR, ENOTEMPTY};
         const CODES: [&str; 6] =
             ["KeyTooLong", "ObjectName", "ResourceName", "TooLarge", "AsDirectory", "ParentIsObject"];
@@ -52,7 +52,7 @@ impl TransferError {
     }
 
     /// The name of the backend that returned this error, if the error is permanent and may concern only one file.
-    pub(crate) fn backend_refusing_file(&self) -> Option<&str> {
+    pub fn backend_refusing_file(&self) -> Option<&str> {
         if self.is_transient() {
             return None;
         }
@@ -72,7 +72,7 @@ impl TransferError {
     }
 
     /// For the error of a test of write access: whether it says only that the test file cannot be deleted.
-    pub(crate) fn refuses_removal(&self) -> bool {
+    pub fn refuses_removal(&self) -> bool {
         matches!(
             self,
             Self::Denied { op: "remove", .. }

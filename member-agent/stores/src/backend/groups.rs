@@ -64,12 +64,12 @@ impl Groups {
     }
 
     /// Makes the entries that are written from now on take their groups from `sources`, each with its path in the target.
-    pub(crate) fn take_from(&self, sources: Vec<(RelativePath, Option<GroupLookup>)>) {
+    pub fn take_from(&self, sources: Vec<(RelativePath, Option<GroupLookup>)>) {
         *self.0.locked() = State { sources, lost: HashMap::new() };
     }
 
     /// Returns, once, the group that the entry at `path` could not be given when it was written.
-    pub(crate) fn take_lost(&self, path: &RelativePath) -> Option<u32> {
+    pub fn take_lost(&self, path: &RelativePath) -> Option<u32> {
         self.0.locked().lost.remove(path)
     }
 }

@@ -24,8 +24,8 @@ use super::attributes::Attributes;
 use super::readonly::Source;
 use super::selector::Selector;
 use super::types::{Detail, Found, Tag, if_present};
-use crate::TransferError;
 use crate::access::location::Location;
+use crate::error::TransferError;
 
 const MODE: u32 = 0o644;
 /// The earliest time of a file: 2000-01-01, in Unix seconds. A hash of the contents picks a whole second in the

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use super::StorageBackend;
 use super::local::in_place::InPlace;
 use super::sftp::Sftp;
-use crate::TransferError;
 use crate::access::location::Location;
+use crate::error::TransferError;
 
 impl Location {
     /// Opens the location as a target that other programs may use during the copy. Each file appears atomically, as

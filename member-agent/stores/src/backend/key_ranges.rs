@@ -15,7 +15,7 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 use tokio::sync::mpsc;
 
 use super::types::Found;
-use crate::TransferError;
+use crate::error::TransferError;
 
 /// How many pages are requested at once.
 pub(super) const CONCURRENCY: usize = 32;

@@ -24,9 +24,9 @@ use super::owners::Owners;
 use super::relay::Relay;
 pub use super::types::Rate;
 use super::types::{Detail, Found, Tag};
-use crate::TransferError;
 use crate::access::location::Access;
 use crate::backend::transport::signals::{self, Signal};
+use crate::error::TransferError;
 
 /// Burst allowance, so that millisecond-long reads of small files lose no throughput to timer granularity.
 const BURST: Duration = Duration::from_millis(50);

@@ -33,7 +33,7 @@ use tokio::sync::mpsc;
 use self::files::{Inner, View, hash_range, mtime_of, read_range, tag_of};
 pub use self::files::{is_temporary, temporary_name};
 pub use self::threads::{blocking, on_one_thread};
-pub(crate) use self::walk::EXACT;
+pub use self::walk::EXACT;
 use super::attributes::Attributes;
 use super::bucket::Bucket;
 use super::calls::Calls;
@@ -44,13 +44,13 @@ use super::selector::Selector;
 use super::skipped::SkipLog;
 use super::types::{Detail, Found, PartLimits, RESERVED_NAME, Tag, TargetState, Written};
 use super::{Download, Reader, StorageBackend, read_if_listed};
-use crate::TransferError;
 use crate::access::context::TransferContext;
 use crate::access::location::{Access, Location};
 use crate::access::protected::{self, Protected};
+use crate::error::TransferError;
 
 /// The file that holds the parts of an unfinished upload to `path`. Syncing this file makes the parts durable.
-pub(crate) fn file_of_upload(path: &RelativePath, upload: &str) -> RelativePath {
+pub fn file_of_upload(path: &RelativePath, upload: &str) -> RelativePath {
     if !is_temporary(upload) {
         return path.clone();
     }
@@ -162,7 +162,7 @@ impl LocalBackend {
 
     /// Refuses the target of a new copy if it is a mount point. The files would be written beside it, to the other file
     /// system, and could not be renamed into place.
-    pub(crate) async fn refuse_mount_point(&self) -> Result<(), TransferError> {
+    pub async fn refuse_mount_point(&self) -> Result<(), TransferError> {
         let Some(visible) = self.inner.visible.clone() else { return Ok(()) };
         blocking(move || {
             let device_of = |path: &Path| path.symlink_metadata().ok().map(|metadata| metadata.dev());
@@ -195,7 +195,7 @@ impl LocalBackend {
     }
 
     /// Makes the next read of a file come from the disk. If the file cannot be opened, that read reports the error.
-    pub(crate) async fn evict(&self, path: &RelativePath) -> Result<(), TransferError> {
+    pub async fn evict(&self, path: &RelativePath) -> Result<(), TransferError> {
         self.run("sync", path, |inner, full| {
             inner.resolved(full, write::open_inside).map_or(Ok(()), |file| write::evict(&file))
         })
@@ -203,7 +203,7 @@ impl LocalBackend {
     }
 
     /// How many more bytes the directory's file system takes from a user without privileges.
-    pub(crate) async fn free_bytes(&self) -> Result<u64, TransferError> {
+    pub async fn free_bytes(&self) -> Result<u64, TransferError> {
         let disk = self.run("stat", &RelativePath::root(), |_, root| Ok(nix::sys::statvfs::statvfs(root)?)).await?;
         // A file system without a size, as many in FUSE, reports zeros.
         Ok(if disk.blocks() == 0 { u64::MAX } else { disk.blocks_available().saturating_mul(disk.fragment_size()) })
@@ -211,7 +211,7 @@ impl LocalBackend {
 
     /// Feeds a range of the version `tag` of a file to `hasher`, without holding the range in memory. Stops early at
     /// the end of the file.
-    pub(crate) async fn hash(
+    pub async fn hash(
         &self,
         path: &RelativePath,
         tag: &Tag,

@@ -17,10 +17,10 @@ mod dialects;
 mod directories;
 mod errors;
 mod gcs;
-pub(crate) mod key_shapes;
+pub mod key_shapes;
 mod list;
 pub mod live;
-pub(crate) mod locks;
+pub mod locks;
 mod multipart;
 mod names;
 mod open;
@@ -62,8 +62,8 @@ use super::types::{
     listed_file,
 };
 use super::{Download, Reader, StorageBackend};
-use crate::TransferError;
 use crate::access::location::Access;
+use crate::error::TransferError;
 
 /// The most bytes that the target of a symbolic link may have.
 const LINK_LIMIT: u64 = 4096;
@@ -102,7 +102,7 @@ pub struct Objects {
 impl Objects {
     /// Downcasts a backend to an object store. Returns `None` for other backends, and for a bucket that is not reached
     /// directly.
-    pub(crate) fn behind(backend: &dyn Reader) -> Option<&Self> {
+    pub fn behind(backend: &dyn Reader) -> Option<&Self> {
         backend.downcast_ref()
     }
 

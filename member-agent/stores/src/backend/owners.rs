@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::groups::{GroupLookup, Groups};
 use super::types::Tag;
-use crate::TransferError;
+use crate::error::TransferError;
 
 /// The most paths in one call. Even the longest paths then fit into one message between agents.
 pub const BATCH: usize = 250;

@@ -16,11 +16,11 @@ use percent_encoding::percent_decode_str;
 const COMPONENT_BYTES: usize = 240;
 /// The suffix of the escaped path of a directory marker: `%2F` for the key's final slash, and the `=` that ends every
 /// escaped path.
-pub(crate) const MARKER_END: &str = "%2F=";
+pub const MARKER_END: &str = "%2F=";
 
 /// Escapes `key`, which yields the common prefix of the escaped paths of all keys that begin with it. A long key is
 /// split into path components with `+/`.
-pub(crate) fn prefix_of(key: &str) -> String {
+pub fn prefix_of(key: &str) -> String {
     let mut path = format!("{RAW_KEYS}/");
     let mut start = path.len();
     for letter in key.chars() {
@@ -42,34 +42,34 @@ pub(crate) fn prefix_of(key: &str) -> String {
 
 /// Returns the escaped path that stands for a key, which ends with `=`. Returns `None` if it would be too long, which
 /// never happens for keys of up to 1,024 bytes.
-pub(crate) fn path_of(key: &str) -> Option<RelativePath> {
+pub fn path_of(key: &str) -> Option<RelativePath> {
     RelativePath::parse(&(prefix_of(key) + "=")).ok()
 }
 
 /// Whether a path is [`RAW_KEYS`] or lies below it. In a listing, such a path always stands for a raw key.
-pub(crate) fn is_raw(path: impl AsRef<str>) -> bool {
+pub fn is_raw(path: impl AsRef<str>) -> bool {
     path.as_ref().strip_prefix(RAW_KEYS).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
 
 /// Decodes an escaped path into the object key that it stands for. Returns `None` for any other path.
-pub(crate) fn key_of(path: impl AsRef<str>) -> Option<String> {
+pub fn key_of(path: impl AsRef<str>) -> Option<String> {
     let escaped = path.as_ref().strip_prefix(RAW_KEYS)?.strip_prefix('/')?.strip_suffix('=')?.replace("+/", "");
     Some(percent_decode_str(&escaped).decode_utf8().ok()?.into_owned())
 }
 
 /// Returns the escaped path of a directory's marker object, whose key is `directory/`.
-pub(crate) fn marker_of(directory: &RelativePath) -> Option<RelativePath> {
+pub fn marker_of(directory: &RelativePath) -> Option<RelativePath> {
     path_of(&format!("{directory}/"))
 }
 
 /// If `path` is the escaped path of a directory marker, returns the ordinary path of that directory.
-pub(crate) fn marked_directory(path: &RelativePath) -> Option<RelativePath> {
+pub fn marked_directory(path: &RelativePath) -> Option<RelativePath> {
     in_tree(key_of(path)?.strip_suffix('/')?)
 }
 
 /// If `path` escapes a key that is itself a valid file path, returns that file path. Such a key is escaped only because
 /// a directory has the same name.
-pub(crate) fn shadowed_path(path: &RelativePath) -> Option<RelativePath> {
+pub fn shadowed_path(path: &RelativePath) -> Option<RelativePath> {
     in_tree(&key_of(path)?)
 }
 
@@ -80,7 +80,7 @@ pub(crate) fn in_tree(name: &str) -> Option<RelativePath> {
 }
 
 /// Converts the escaped path of a key in a bucket to its escaped path in a dataset that has the bucket at `mount`.
-pub(crate) fn mounted(mount: &RelativePath, path: impl AsRef<str>) -> Option<RelativePath> {
+pub fn mounted(mount: &RelativePath, path: impl AsRef<str>) -> Option<RelativePath> {
     let key = key_of(path)?;
     path_of(&if mount.is_root() { key } else { format!("{mount}/{key}") })
 }
@@ -92,7 +92,7 @@ pub(crate) fn unmounted(mount: &RelativePath, path: &RelativePath) -> Option<Rel
 }
 
 /// Returns `key` relative to `directory`, or `None` if it is not below that directory.
-pub(crate) fn key_below<'a>(directory: &RelativePath, key: &'a str) -> Option<&'a str> {
+pub fn key_below<'a>(directory: &RelativePath, key: &'a str) -> Option<&'a str> {
     if directory.is_root() { Some(key) } else { key.strip_prefix(directory.as_str())?.strip_prefix('/') }
 }
 

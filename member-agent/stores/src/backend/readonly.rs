@@ -16,8 +16,8 @@ use super::download::Download;
 use super::owners::Owners;
 use super::relay::Relay;
 use super::types::{Detail, Found, Tag};
-use crate::TransferError;
 use crate::access::location::Access;
+use crate::error::TransferError;
 
 /// A tree that is only read. Its default methods describe plain files and would hide a wrapped backend's own, so a
 /// wrapper must implement [`Reader`] instead.

@@ -6,7 +6,7 @@ use fluvial_base::manifest::{Digest, RelativePath};
 use fluvial_macros::dyn_async;
 
 use super::types::{Rate, Tag};
-use crate::TransferError;
+use crate::error::TransferError;
 
 /// A source behind another agent. It gathers concurrent reads into batches, so it is fastest with many of them.
 #[dyn_async]
@@ -17,7 +17,7 @@ pub trait Relay: Send + Sync {
     /// The bytes that have arrived from the other agent so far, for all sources of the operation together.
     fn wire_bytes(&self) -> u64;
 
-    /// Asks the other agent to cut a range into [`crate::hashing::chunks`].
+    /// Asks the other agent to cut a range into content-defined chunks.
     async fn chunks(&self, request: &ChunkRequest) -> Result<Chunks, TransferError>;
 }
 
@@ -36,7 +36,7 @@ pub struct ChunkRequest {
 impl ChunkRequest {
     /// Returns the most chunks that are kept for this request: as many as fit at half the average size. Only unusual
     /// contents have more, and the rest of the range is then transferred.
-    pub(crate) fn most_chunks(&self) -> usize {
+    pub fn most_chunks(&self) -> usize {
         self.pieces_of(u64::from(self.average_size / 2))
     }
 

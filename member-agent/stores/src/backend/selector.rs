@@ -12,8 +12,8 @@ use tokio::sync::mpsc;
 
 use super::raw_keys;
 use super::types::Found;
-use crate::TransferError;
 use crate::access::location::Location;
+use crate::error::TransferError;
 
 /// How many entries may wait between a backend's listing and the filter.
 const QUEUE: usize = 256;

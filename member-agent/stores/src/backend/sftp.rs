@@ -50,15 +50,15 @@ use super::selector::Selector;
 use super::temporaries::Temporaries;
 use super::types::{Detail, Found, PartLimits, RESERVED_NAME, Tag, TargetState, Written};
 use super::{Download, Reader, StorageBackend, read_if_listed};
-use crate::TransferError;
 use crate::access::location::{Access, Location};
+use crate::error::TransferError;
 
 static ROOT: RelativePath = RelativePath::root();
 /// A file of up to this many bytes is read in one call.
 const SMALL_FILE: u64 = 1 << 20;
 
 /// A directory of an SSH server, as a source or as a target.
-pub(crate) struct Sftp {
+pub struct Sftp {
     tree: Tree,
     view: View,
     /// For a new copy: its path after the commit.
@@ -74,7 +74,7 @@ pub(crate) struct Sftp {
 impl Sftp {
     /// Opens a directory that is read, removed or written file by file. `rest` is the URI after `sftp://`; its path is
     /// not percent-decoded.
-    pub(crate) fn open(location: &Location, rest: &str) -> Result<Self, TransferError> {
+    pub fn open(location: &Location, rest: &str) -> Result<Self, TransferError> {
         location.check_options().map_err(|why| location.bad(why))?;
         let (authority, path) = rest.split_once('/').unwrap_or((rest, ""));
         if path.contains('\0') || path.split('/').any(|part| matches!(part, "." | "..")) {
@@ -133,7 +133,7 @@ impl Sftp {
     }
 
     /// The directory's absolute path without links. Components that the server cannot resolve are taken literally.
-    pub(crate) async fn real_path(&self) -> Result<String, TransferError> {
+    pub async fn real_path(&self) -> Result<String, TransferError> {
         let resolved = self.tree.run("resolve", &ROOT, |at| async move {
             let mut above = Some(at.full.as_str());
             while let Some(known) = above {

@@ -9,7 +9,7 @@ use fluvial_base::poison::Locked as _;
 
 pub(super) const LINK_NOT_UTF8: &str = "the target of the link is not UTF-8";
 /// The reason for an entry other than a directory whose name is not UTF-8. The report has that name escaped as ASCII.
-pub(crate) const NOT_UTF8: &str = "its name is not UTF-8";
+pub const NOT_UTF8: &str = "its name is not UTF-8";
 const DIRECTORY_NOT_UTF8: &str = "its name is not UTF-8, so its contents were not listed";
 
 /// Why an entry whose name is not UTF-8 is left out.
@@ -19,7 +19,7 @@ pub(super) const fn not_utf8(is_directory: bool) -> &'static str {
 
 /// Whether an entry was skipped for being a special file, such as a socket, or a link whose target is not UTF-8. Its
 /// reported path is then exact, and is not a directory.
-pub(crate) fn is_special_file(entry: &ReportedFile) -> bool {
+pub fn is_special_file(entry: &ReportedFile) -> bool {
     [FIFO, SOCKET, DEVICE, SPECIAL, LINK_NOT_UTF8].contains(&entry.message.as_str())
 }
 
@@ -32,7 +32,7 @@ pub(super) fn directory_and_name(entry: &ReportedFile) -> (&str, Vec<u8>) {
 
 /// Returns the path of a skipped entry as include and exclude patterns see it: with replacement characters, instead of
 /// escapes, for bytes that are not UTF-8.
-pub(crate) fn name_for_filters(entry: &ReportedFile) -> String {
+pub fn name_for_filters(entry: &ReportedFile) -> String {
     match directory_and_name(entry) {
         _ if entry.message != NOT_UTF8 => entry.path.clone(),
         ("", name) => String::from_utf8_lossy(&name).into_owned(),
@@ -63,7 +63,7 @@ pub struct SkipLog(Arc<Mutex<Vec<ReportedFile>>>);
 
 impl SkipLog {
     /// Records an entry that a dataset cannot hold.
-    pub(crate) fn record(&self, name: impl Display, why: impl Display) {
+    pub fn record(&self, name: impl Display, why: impl Display) {
         self.extend([ReportedFile::new(name, FileReason::Unsupported, why)]);
     }
 

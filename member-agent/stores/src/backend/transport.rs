@@ -3,4 +3,4 @@
 pub(crate) mod dal;
 pub(crate) mod exchange;
 pub(crate) mod http;
-pub(crate) mod signals;
+pub mod signals;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use fluvial_base::manifest::block::MAX_TARGET_BYTES;
 use fluvial_base::manifest::{Entry, File, RelativePath};
 
-use crate::TransferError;
+use crate::error::TransferError;
 
 /// A file's backend-specific version token: ETag and size, or size, times and inode.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -14,12 +14,12 @@ pub struct Tag(pub String);
 impl Tag {
     /// Combines an object's tag with its upload time. Unlike an ETag, the result also changes when only the metadata is
     /// rewritten.
-    pub(crate) fn revision(&self, uploaded_ns: i64) -> Self {
+    pub fn revision(&self, uploaded_ns: i64) -> Self {
         Self(format!("{}@{uploaded_ns}", self.0))
     }
 
     /// Whether this tag ends with an object's upload time, as [`Self::revision`] appends it.
-    pub(crate) fn is_revision(&self) -> bool {
+    pub fn is_revision(&self) -> bool {
         self.0.rsplit_once('@').is_some_and(|(_, time)| time.parse::<i64>().is_ok())
     }
 
@@ -27,7 +27,7 @@ impl Tag {
     /// back.
     ///
     /// The time must equal the upload time in an object's tag, or the change time in a local file's tag.
-    pub(crate) fn confirms_time(&self, File { size, mtime_ns, .. }: &File) -> bool {
+    pub fn confirms_time(&self, File { size, mtime_ns, .. }: &File) -> bool {
         self.0.ends_with(&format!("@{mtime_ns}")) || self.0.starts_with(&format!("{size}-{mtime_ns}-{mtime_ns}-"))
     }
 
@@ -131,14 +131,14 @@ pub(super) fn is_hex(text: &str, digits: usize) -> bool {
 }
 
 /// The name prefix of the files and objects with which Fluvial tests a store. A number follows it.
-pub(crate) const PROBE: &str = ".fluvial-probe-";
+pub const PROBE: &str = ".fluvial-probe-";
 /// The reason for refusing to write a name that listings would leave out.
 pub const RESERVED_NAME: &str = "Fluvial uses this name for its temporary files";
 
 const OWNERS_TABLE: &str = ".fluvial-owners";
 
 /// Returns the path of the object in which a copy in a bucket stores the owners of its files.
-pub(crate) fn owners_table() -> RelativePath {
+pub fn owners_table() -> RelativePath {
     RelativePath::parse(OWNERS_TABLE).expect("the constant is a valid name")
 }
 
@@ -160,7 +160,7 @@ pub(super) fn is_hidden(key: &str) -> bool {
 pub(super) const TEMPORARY: &str = ".fluvial-tmp-";
 
 /// Turns "not found" into `None`.
-pub(crate) fn if_present<T>(result: Result<T, TransferError>) -> Result<Option<T>, TransferError> {
+pub fn if_present<T>(result: Result<T, TransferError>) -> Result<Option<T>, TransferError> {
     match result {
         Err(TransferError::NotFound { .. }) => Ok(None),
         result => result.map(Some),

@@ -10,7 +10,7 @@ use fluvial_base::manifest::{File, RelativePath};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 
 use super::{Attributes, StorageBackend, Written};
-use crate::TransferError;
+use crate::error::TransferError;
 
 const MIB: u64 = 1 << 20;
 

@@ -24,8 +24,8 @@ use super::selector::Selector;
 use super::skipped::SkipLog;
 use super::transport::http::{REQUEST_LIMIT, client_of, innermost, retried, timed_out};
 use super::types::{Detail, Found, Tag, if_present};
-use crate::TransferError;
 use crate::access::location::Location;
+use crate::error::TransferError;
 
 /// Maximum redirects to follow; mirror sites use them.
 const MAX_REDIRECTS: usize = 5;

@@ -19,8 +19,8 @@ use super::selector::Selector;
 use super::transport::dal::{Dal, mtime_of};
 use super::transport::http::{REQUEST_LIMIT, body_limit, retried};
 use super::types::{Detail, Found, Tag};
-use crate::TransferError;
 use crate::access::location::Location;
+use crate::error::TransferError;
 
 /// Permission bits of every file.
 const MODE: u32 = 0o644;

@@ -3,18 +3,20 @@
 use std::sync::Arc;
 
 use fluvial_base::manifest::RelativePath;
+use fluvial_stores::access::location::Location;
+use fluvial_stores::backend::local::blocking;
+use fluvial_stores::backend::objects::Objects;
+use fluvial_stores::backend::{Detail, StorageBackend, TargetState, raw_keys};
+use fluvial_stores::error::TransferError;
+use fluvial_stores::open::OpenMount;
 use futures::future::BoxFuture;
 use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
 
-use crate::backend::local::blocking;
-use crate::backend::objects::Objects;
-use crate::backend::{Detail, StorageBackend, TargetState, raw_keys};
 use crate::copy::state::listings::{listing_file, remove_listings};
 use crate::copy::write::spool::clear_spool;
 use crate::gate::Permit;
-use crate::records::journal::Stage;
-use crate::records::listing::{Listing, OpenMount, Rows};
-use crate::{Journal, Location, TransferError};
+use crate::records::journal::{Journal, Stage};
+use crate::records::listing::{Listing, Rows};
 
 /// How many removals run concurrently when a job's files are removed individually.
 const CONCURRENT_REMOVALS: usize = 16;

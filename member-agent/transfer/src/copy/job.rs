@@ -10,6 +10,9 @@ use fluvial_base::file_report::Summary;
 use fluvial_base::manifest::{RelativePath, Root, Totals};
 use fluvial_base::source_filter::SourceFilter;
 use fluvial_base::transfer::{Changes, Limit, MirrorRules, PassTimes, SetAside, Traffic};
+use fluvial_stores::access::location::{Location, SourceMount};
+use fluvial_stores::backend::StorageBackend;
+use fluvial_stores::error::TransferError;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -17,12 +20,11 @@ use tokio_util::sync::CancellationToken;
 use super::nodes::Cluster;
 use super::progress::{Clock, Progress};
 use super::restored::Restored;
-use crate::access::location::{Location, SourceMount};
-use crate::backend::StorageBackend;
 use crate::flow::Limits;
 use crate::gate::Gate;
 use crate::kept::{Inventory, Keep};
-use crate::{BlockStore, Journal, TransferError};
+use crate::records::blocks::BlockStore;
+use crate::records::journal::Journal;
 
 /// The default of [`CopyJob::streams`].
 pub const DEFAULT_STREAMS: usize = fluvial_base::transfer::DEFAULT_STREAMS as usize;

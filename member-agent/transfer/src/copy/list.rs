@@ -11,14 +11,15 @@ pub(crate) mod version_keys;
 use std::ops::ControlFlow;
 use std::time::{Duration, Instant};
 
+use fluvial_stores::backend::local::blocking;
+use fluvial_stores::error::TransferError;
+
 use self::last_pass::LastPass;
 use super::job::Mode;
 use super::state::arrivals::Feed;
 use super::state::run::Run;
 use super::state::tables::Tables;
 use super::state::verbatim;
-use crate::TransferError;
-use crate::backend::local::blocking;
 use crate::flow::Step;
 use crate::records::listing::kept::Manifests;
 use crate::records::listing::{Listed, Listing};

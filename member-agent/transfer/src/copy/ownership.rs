@@ -1,9 +1,10 @@
 //! Asks the [`Gate`] whether a pass may change its target, and finds what the pass inherits from earlier copies there.
 
+use fluvial_stores::error::TransferError;
+
 use super::job::CopyReport;
 use super::state::run::Run;
 use super::succession::Succession;
-use crate::TransferError;
 use crate::gate::{Gate, Intent, Permit};
 
 /// A pass's right to change its target.

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use fluvial_base::file_report::FileReason;
 use fluvial_base::transfer::{Changes, LARGE_LISTING, Limit, PassTimes};
+use fluvial_stores::error::TransferError;
 
 use super::job::{CopyReport, Mode};
 use super::list::{self, Listings};
@@ -20,7 +21,6 @@ use super::write::spool::clear_spool;
 use super::write::writer::Writer;
 use super::write::{self, ahead, archived, commits};
 use super::{prove, remove, room};
-use crate::TransferError;
 use crate::gate::{Intent, Permit};
 
 /// Runs a pass. `is_absent` says that the target is known not to exist.

@@ -16,13 +16,13 @@ mod vacuum;
 use std::sync::Arc;
 
 use fluvial_base::transfer::{Changes, Limit, Traffic};
+use fluvial_stores::error::TransferError;
 
 use super::attributes::{locks, owners};
 use super::job::{CopyJob, Mode, Verify};
 use super::state::pass::Pass;
 use super::state::tables::Tables;
 use super::state::verbatim;
-use crate::TransferError;
 use crate::gate::Intent;
 
 /// The totals of a plan. Its individual steps are in [`Pass::steps`].

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use fluvial_base::account::Account;
 use fluvial_base::manifest::{Entry, RelativePath};
+use fluvial_stores::error::TransferError;
 
 use self::verify::Verified;
 use super::job::Mode;
@@ -16,7 +17,6 @@ use super::progress::Phase;
 use super::state::listings::listing_file;
 use super::state::pass::Pass;
 use super::state::verbatim;
-use crate::TransferError;
 use crate::records::listing::Listing;
 use crate::records::listing::kept::Manifests;
 

@@ -8,6 +8,7 @@ use fluvial_base::archive::Restores;
 use fluvial_base::file_report::FileReason;
 use fluvial_base::manifest::{Aspect, Built, Change, File, Item, RelativePath, Root, TreeBuilder, diff, lookup};
 use fluvial_base::transfer::{Changes, Limit, SetAside, Traffic};
+use fluvial_stores::error::{NAMED_PATHS, TransferError};
 
 use super::attributes::{locks, owners};
 use super::job::{CopyReport, Mode};
@@ -18,8 +19,6 @@ use super::prove::{Proof, account};
 use super::state::pass::Pass;
 use super::undo;
 use super::write::directories;
-use crate::TransferError;
-use crate::error::NAMED_PATHS;
 use crate::records::journal::Stage;
 use crate::records::listing::built;
 use crate::records::listing::kept::Manifests;

@@ -8,9 +8,9 @@ use fluvial_base::causes::chain;
 use fluvial_base::file_report::{FileReason, ReportedFile};
 use fluvial_base::manifest::{Entry, RelativePath};
 use fluvial_base::transfer::Changes;
+use fluvial_stores::error::TransferError;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 
-use crate::TransferError;
 use crate::copy::state::pass::Pass;
 use crate::copy::state::steps::{Owner, PlannedRemoval};
 use crate::copy::state::tables::for_rows_below;

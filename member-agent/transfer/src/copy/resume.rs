@@ -1,10 +1,10 @@
 //! Decides how a job that makes a new copy continues, from its journal and the state of its target. Pure.
 
 use fluvial_base::manifest::Root;
+use fluvial_stores::backend::TargetState;
+use fluvial_stores::error::TransferError;
 
 use super::job::{CopyJob, CopyReport};
-use crate::TransferError;
-use crate::backend::TargetState;
 use crate::records::journal::Stage;
 
 /// What a run does before its pass, or in place of it.
@@ -64,9 +64,9 @@ pub(super) fn decide(
 #[cfg(test)]
 mod tests {
     use fluvial_base::manifest::Totals;
+    use fluvial_stores::access::location::Location;
 
     use super::*;
-    use crate::Location;
 
     #[test]
     fn each_stage_and_target_state_has_its_decision() {

@@ -4,12 +4,12 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use fluvial_base::transfer::{Changes, Traffic};
+use fluvial_stores::backend::local::LocalBackend;
+use fluvial_stores::error::TransferError;
 
 use super::remove;
 use super::state::pass::Pass;
 use super::state::steps::Owner;
-use crate::TransferError;
-use crate::backend::local::LocalBackend;
 use crate::records::listing::Rows;
 
 /// The space that a file takes beyond its size, at most, on a usual file system.

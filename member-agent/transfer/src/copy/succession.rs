@@ -9,18 +9,20 @@
 
 use fluvial_base::claim::Claim;
 use fluvial_base::manifest::{Root, walk};
+use fluvial_stores::access::location::Location;
+use fluvial_stores::backend::Tag;
+use fluvial_stores::backend::local::blocking;
+use fluvial_stores::error::TransferError;
 
 use super::job::CopyJob;
-use crate::backend::Tag;
-use crate::backend::local::blocking;
 use crate::gate::Gate;
 use crate::gate::claims::{Records, journal_key};
 use crate::inspect::inventory::check_manifests;
+use crate::records::blocks::BlockStore;
 use crate::records::description;
 use crate::records::journal::earlier_syncs::Mirror;
-use crate::records::journal::{Done, DoneFile, Stage};
+use crate::records::journal::{Done, DoneFile, Journal, Stage};
 use crate::records::listing::PAGE;
-use crate::{BlockStore, Journal, Location, TransferError};
 
 /// What one pass inherits from the earlier copies at its target, and publishes for later ones.
 pub(super) struct Succession {

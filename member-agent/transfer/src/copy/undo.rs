@@ -2,11 +2,11 @@
 
 use fluvial_base::manifest::{Entry, RelativePath, Root};
 use fluvial_base::transfer::{Displaced, SetAside};
+use fluvial_stores::backend::Tag;
+use fluvial_stores::error::TransferError;
 
 use super::job::Mode;
 use super::state::pass::Pass;
-use crate::TransferError;
-use crate::backend::Tag;
 use crate::kept::{Evidence, Inventory, Keeper};
 use crate::records::listing::{Listed, Listing};
 

@@ -12,6 +12,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use fluvial_base::causes::chain;
 use fluvial_base::manifest::{Digest, Entry, File};
+use fluvial_stores::access::location::Access;
+use fluvial_stores::backend::{Attributes, Detail, StorageBackend, Tag, Written};
+use fluvial_stores::error::TransferError;
+use fluvial_stores::open::OpenMount;
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use futures::{FutureExt as _, StreamExt as _};
@@ -23,13 +27,10 @@ use tokio_util::sync::CancellationToken;
 use super::nodes::{
     CopiedFile, FileTask, LEASE, MAX_LEASES, Order, Outcome, PartTask, Reply, Settings, SourceFile, Task,
 };
-use crate::backend::{Attributes, Detail, StorageBackend, Tag, Written};
 use crate::copy::state::buffered::STOP_LIMIT;
 use crate::copy::state::pass::{hash, version};
 use crate::flow::{End, Flow, Limits, Load, Step};
 use crate::hashing::digest::part_value;
-use crate::records::listing::OpenMount;
-use crate::{Access, TransferError};
 
 const PING_INTERVAL: Duration = Duration::from_secs(1);
 

@@ -26,6 +26,9 @@ use std::sync::Arc;
 
 use fluvial_base::file_report::FileReason;
 use fluvial_base::manifest::RelativePath;
+use fluvial_stores::access::location::Access;
+use fluvial_stores::backend::Detail;
+use fluvial_stores::error::{NAMED_PATHS, TransferError};
 use tokio::task::JoinSet;
 
 use self::commits::Commits;
@@ -36,11 +39,8 @@ use super::plan::{Plan, retained};
 use super::remove;
 use super::state::pass::{Pass, settle_all};
 use super::state::top_modes::TopModes;
-use crate::backend::Detail;
-use crate::error::NAMED_PATHS;
 use crate::gate::Permit;
 use crate::records::journal::Stage;
-use crate::{Access, TransferError};
 
 /// Carries out the planned writes: first the data, then the commits of tables. The result holds the markers, such as
 /// `_SUCCESS`, that must wait for the removals.

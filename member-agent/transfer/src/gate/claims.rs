@@ -10,17 +10,18 @@ use bytes::Bytes;
 use fluvial_base::claim::{Claim, Conflict, DIRECTORY, Predecessor, Token};
 use fluvial_base::manifest::{Entry, File, RelativePath};
 use fluvial_base::place::is_within;
+use fluvial_stores::access::location::Location;
+use fluvial_stores::access::protected::real_path;
+use fluvial_stores::backend::objects::Objects;
+use fluvial_stores::backend::objects::live::Precondition;
+use fluvial_stores::backend::{Attributes, StorageBackend, Tag};
+use fluvial_stores::error::TransferError;
 
 use super::types::Intent;
-use crate::access::location::Location;
-use crate::access::protected::real_path;
-use crate::backend::objects::Objects;
-use crate::backend::objects::live::Precondition;
-use crate::backend::{Attributes, StorageBackend, Tag};
+use crate::records::blocks::BlockStore;
 use crate::records::description::{self, Fetch, Update};
 use crate::records::journal::Journal;
 use crate::records::listing::for_each_file;
-use crate::{BlockStore, TransferError};
 
 pub(crate) const CLAIMS: &str = "claims";
 pub(crate) const FILE: &str = "claim.json";

@@ -4,9 +4,11 @@
 use std::path::{Path, PathBuf};
 
 use fluvial_base::place::{SourceFolder, StoreKind};
+use fluvial_stores::access::location::Location;
+use fluvial_stores::error::TransferError;
 
 use super::folders::identify;
-use crate::{Journal, Location, TransferError};
+use crate::records::journal::Journal;
 
 /// The file system and the real path of a target, if it is a folder and the table of mounts can be read.
 fn locate(target: &Location) -> Option<(SourceFolder, PathBuf)> {

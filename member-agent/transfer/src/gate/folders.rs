@@ -8,11 +8,11 @@ use std::time::Duration;
 
 use fluvial_base::place::{Place, SourceFolder, StoreKind};
 use fluvial_base::poison::Locked as _;
+use fluvial_stores::access::context::TransferContext;
+use fluvial_stores::access::mount_table::{MountLine, mounted_below};
+use fluvial_stores::access::protected::real_path;
 
 use super::types::{NearbyPlace, Reach};
-use crate::access::context::TransferContext;
-use crate::access::mount_table::{MountLine, mounted_below};
-use crate::access::protected::real_path;
 
 /// Network file systems. Their mount source identifies the same files on every machine.
 const NETWORK: [&str; 12] = [

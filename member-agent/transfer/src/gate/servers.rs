@@ -11,16 +11,16 @@ use std::time::Duration;
 use bytes::Bytes;
 use fluvial_base::manifest::{File, RelativePath};
 use fluvial_base::place::{Place, StoreKind};
+use fluvial_stores::access::location::{Access, Location};
+use fluvial_stores::backend::sftp::Sftp;
+use fluvial_stores::backend::{Attributes, PROBE};
+use fluvial_stores::error::TransferError;
+use fluvial_stores::open::probe;
 use quick_cache::sync::Cache;
 use tokio::time::{Instant, timeout};
 
 use super::overlap::{Answers, Pair, Probe, Step, next_step};
 use super::types::{Intent, Reach};
-use crate::TransferError;
-use crate::access::location::{Access, Location};
-use crate::backend::sftp::Sftp;
-use crate::backend::{Attributes, PROBE};
-use crate::open::probe;
 
 /// How long the server of a nearby location may take to answer. It is short, so that a dead server does not delay the
 /// copy that replaces it.

@@ -7,11 +7,10 @@ use std::ops::RangeInclusive;
 
 use fastcdc::v2020::FastCDC;
 use fluvial_base::manifest::Digest;
-
-use crate::TransferError;
-use crate::backend::Reader;
-use crate::backend::local::blocking;
-use crate::backend::relay::{Chunk, ChunkRequest, Chunks};
+use fluvial_stores::backend::Reader;
+use fluvial_stores::backend::local::blocking;
+use fluvial_stores::backend::relay::{Chunk, ChunkRequest, Chunks};
+use fluvial_stores::error::TransferError;
 
 /// Bytes that a [`Chunker`] reads at a time: twice the largest chunk.
 pub const STEP: u64 = 4 << 20;
@@ -131,9 +130,9 @@ mod tests {
     use std::ops::Range;
 
     use fluvial_base::manifest::RelativePath;
+    use fluvial_stores::backend::local::LocalBackend;
 
     use super::*;
-    use crate::backend::local::LocalBackend;
 
     fn request(range: Range<u64>, average_size: u32, part_size: u64) -> ChunkRequest {
         let path = RelativePath::parse("file").unwrap();

@@ -2,11 +2,10 @@
 
 use blake3::hazmat::{ChainingValue, HasherExt, Mode, left_subtree_len, merge_subtrees_non_root, merge_subtrees_root};
 use fluvial_base::manifest::{Digest, Entry, File, RelativePath};
-
-use crate::TransferError;
-use crate::backend::local::blocking;
-use crate::backend::objects::Objects;
-use crate::backend::{Reader, Tag};
+use fluvial_stores::backend::local::blocking;
+use fluvial_stores::backend::objects::Objects;
+use fluvial_stores::backend::{Reader, Tag};
+use fluvial_stores::error::TransferError;
 
 /// Reads one version of a file from front to back, and returns its digest.
 pub async fn read_digest(

@@ -1,10 +1,9 @@
 //! Hashes a listing, to detect whether a tree has changed without storing the listing.
 
 use fluvial_base::manifest::Entry;
+use fluvial_stores::backend::{Detail, Found, LISTING_QUEUE, Reader};
+use fluvial_stores::error::TransferError;
 use tokio::sync::mpsc;
-
-use crate::TransferError;
-use crate::backend::{Detail, Found, LISTING_QUEUE, Reader};
 
 fn hash(text: &str) -> u128 {
     let mut bytes = [0; 16];

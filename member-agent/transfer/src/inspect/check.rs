@@ -13,14 +13,14 @@ use fluvial_base::backends;
 use fluvial_base::causes::chain;
 use fluvial_base::manifest::{Digest, File, RelativePath};
 use fluvial_base::storage_check::{CheckReport, CheckedCall, Outcome};
+use fluvial_stores::access::location::{Access, Location};
+use fluvial_stores::backend::uploads::UNRECORDED_UPLOAD;
+use fluvial_stores::backend::{Attributes, StorageBackend, Tag};
+use fluvial_stores::error::TransferError;
 use futures::future::{BoxFuture, join_all};
 use tokio::time::{Instant, timeout_at};
 
 use self::calls::{CALLS, Call};
-use crate::TransferError;
-use crate::access::location::{Access, Location};
-use crate::backend::uploads::UNRECORDED_UPLOAD;
-use crate::backend::{Attributes, StorageBackend, Tag};
 
 /// The timeout for all calls together. With `CLEANUP_TIMEOUT` added, it is shorter than the 30 s that a hub waits for
 /// an agent.

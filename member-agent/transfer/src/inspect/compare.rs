@@ -6,14 +6,17 @@ use fluvial_base::causes::chain;
 use fluvial_base::file_report::{FileReason, ReportedFile, Summary};
 use fluvial_base::manifest::{Entry, RelativePath, Root, walk};
 use fluvial_base::transfer::Changes;
+use fluvial_stores::backend::local::blocking;
+use fluvial_stores::backend::{Detail, Tag, raw_keys};
+use fluvial_stores::error::TransferError;
+use fluvial_stores::open::OpenMount;
 use futures::{StreamExt as _, stream};
 
 use super::raw_changes::RawComparison;
-use crate::backend::local::blocking;
-use crate::backend::{Detail, Tag, raw_keys};
 use crate::hashing::digest;
-use crate::records::listing::{Listed, Listing, OpenMount, PAGE, Rows, lists_raw_keys, raw};
-use crate::{BlockStore, Journal, TransferError};
+use crate::records::blocks::BlockStore;
+use crate::records::journal::Journal;
+use crate::records::listing::{Listed, Listing, PAGE, Rows, lists_raw_keys, raw};
 
 const CONCURRENT_READS: usize = 16;
 

@@ -7,13 +7,16 @@
 use fluvial_base::causes::chain;
 use fluvial_base::file_report::{FileReason, ReportedFile, Summary};
 use fluvial_base::manifest::{Digest, Entry, RelativePath};
+use fluvial_stores::backend::local::blocking;
+use fluvial_stores::backend::{Attributes, Detail, Reader, raw_keys};
+use fluvial_stores::error::TransferError;
+use fluvial_stores::open::OpenMount;
 use futures::{StreamExt as _, stream};
 
 use super::compare::is_unlisted;
-use crate::backend::local::blocking;
-use crate::backend::{Attributes, Detail, Reader, raw_keys};
-use crate::records::listing::{Listed, Listing, OpenMount, Rows, raw};
-use crate::{BlockStore, TransferError, read_digest};
+use crate::hashing::digest::read_digest;
+use crate::records::blocks::BlockStore;
+use crate::records::listing::{Listed, Listing, Rows, raw};
 
 const CONCURRENT_FILES: usize = 16;
 /// An object of up to this size is read with one request, which also gives its type, mode and attributes.

@@ -8,16 +8,17 @@ use std::path::{Path, PathBuf};
 
 use fluvial_base::claim::DIRECTORY;
 use fluvial_base::manifest::RelativePath;
+use fluvial_stores::access::location::{Access, Location};
+use fluvial_stores::access::mount_table::{MountLine, mounted_below};
+use fluvial_stores::access::protected::real_path;
+use fluvial_stores::backend::local::blocking;
+use fluvial_stores::backend::objects::Objects;
+use fluvial_stores::backend::{Reader, if_present};
+use fluvial_stores::error::TransferError;
 use nix::errno::Errno;
 use nix::unistd::{AccessFlags, User, access, geteuid};
 
-use crate::access::mount_table::{MountLine, mounted_below};
-use crate::access::protected::real_path;
-use crate::backend::local::blocking;
-use crate::backend::objects::Objects;
-use crate::backend::{Reader, if_present};
 use crate::gate::claims;
-use crate::{Access, Location, TransferError};
 
 /// A source that can be read.
 #[derive(Debug, Clone, Copy)]
@@ -146,8 +147,9 @@ fn folder(path: &Path) -> Result<Target, String> {
 
 #[cfg(test)]
 mod tests {
+    use fluvial_stores::access::mount_table::listed_below;
+
     use super::*;
-    use crate::access::mount_table::listed_below;
 
     #[test]
     fn bind_mount_holds_its_own_records_unless_its_parent_has_its_claim() {

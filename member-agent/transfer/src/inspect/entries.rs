@@ -2,13 +2,15 @@
 
 use fluvial_base::file_report::Summary;
 use fluvial_base::manifest::RelativePath;
+use fluvial_stores::backend::local::blocking;
+use fluvial_stores::backend::objects::Objects;
+use fluvial_stores::backend::{Detail, Found};
+use fluvial_stores::error::TransferError;
+use fluvial_stores::open::OpenMount;
 use tempfile::TempDir;
 
-use crate::backend::local::blocking;
-use crate::backend::objects::Objects;
-use crate::backend::{Detail, Found};
-use crate::records::listing::{Listed, Listing, OpenMount};
-use crate::{BlockStore, TransferError};
+use crate::records::blocks::BlockStore;
+use crate::records::listing::{Listed, Listing};
 
 /// A snapshot of a location's entries. It is stored on disk until this value is dropped.
 pub struct Entries {

@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use fluvial_base::manifest::{Entry, RelativePath, Totals};
 use fluvial_base::storage_check::CheckedCopy;
+use fluvial_stores::access::location::{Access, Location};
+use fluvial_stores::backend::{Detail, Found, Reader};
+use fluvial_stores::error::TransferError;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use tokio::sync::mpsc;
 
-use crate::TransferError;
-use crate::access::location::{Access, Location};
-use crate::backend::{Detail, Found, Reader};
 use crate::gate::claims::UNMOUNTED;
 
 /// How long one request may take. The backend's own retries take longer, and would only delay reporting an outage.

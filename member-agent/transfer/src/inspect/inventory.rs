@@ -11,14 +11,17 @@ use fluvial_base::claim::{Claim, DIRECTORY, MAX_SOURCES};
 use fluvial_base::manifest::{
     BlockHash, BlockRef, Item, Node, ReadError, RelativePath, Root, Totals, decode, diff, walk,
 };
+use fluvial_stores::access::location::Location;
+use fluvial_stores::backend::Detail;
+use fluvial_stores::backend::local::blocking;
+use fluvial_stores::error::TransferError;
+use fluvial_stores::open::OpenMount;
 
-use crate::backend::Detail;
-use crate::backend::local::blocking;
 use crate::gate::claims;
 use crate::kept::{Evidence, Inventory, Keep, Keeper};
+use crate::records::blocks::BlockStore;
 use crate::records::description::{self, CATALOG, Series, below};
-use crate::records::listing::{Listed, Listing, OpenMount, for_each_file};
-use crate::{BlockStore, Location, TransferError};
+use crate::records::listing::{Listed, Listing, for_each_file};
 
 /// The most copies that are looked for in one Storage.
 const MAX_COPIES: usize = 1_000_000;
@@ -66,7 +69,7 @@ impl Candidate {
 /// Fails if the Storage cannot be listed, or has more than `MAX_COPIES` copies.
 pub async fn candidates(storage: &Location) -> Result<Vec<Candidate>, TransferError> {
     // A folder or bucket that is gone must not look like an empty one.
-    match storage.open()?.probe(crate::Access::Read).await {
+    match storage.open()?.probe(fluvial_stores::access::location::Access::Read).await {
         Err(TransferError::NotFound { .. }) if !storage.open()?.capabilities().has_directories() => {}
         probed => probed?,
     }

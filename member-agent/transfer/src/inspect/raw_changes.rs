@@ -5,10 +5,12 @@ use fluvial_base::file_report::{FileReason, ReportedFile};
 use fluvial_base::manifest::{Item, RelativePath, Root, lookup};
 use fluvial_base::own_names::RAW_KEYS;
 use fluvial_base::transfer::Changes;
+use fluvial_stores::backend::{Detail, raw_keys};
+use fluvial_stores::error::TransferError;
 
-use crate::backend::{Detail, raw_keys};
+use crate::records::blocks::BlockStore;
+use crate::records::journal::Journal;
 use crate::records::listing::{EMPTY_SHADOWED, Listed, Listing};
-use crate::{BlockStore, Journal, TransferError};
 
 const UNRECORDED: &str = "this agent has no record that the key was copied";
 

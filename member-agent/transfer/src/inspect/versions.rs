@@ -4,10 +4,11 @@ use fluvial_base::file_report::{FileReason, ReportedFile, Summary};
 use fluvial_base::manifest::diff::Differences;
 use fluvial_base::manifest::{Change, Entry, Root};
 use fluvial_base::transfer::Changes;
+use fluvial_stores::backend::local::blocking;
+use fluvial_stores::error::TransferError;
 
-use crate::backend::local::blocking;
+use crate::records::blocks::BlockStore;
 use crate::records::listing::Listing;
-use crate::{BlockStore, TransferError};
 
 /// Compares two manifests whose blocks are in the store. Directories and modes are ignored.
 pub async fn compare_versions(

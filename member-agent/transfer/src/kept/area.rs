@@ -6,15 +6,17 @@ use std::path::Path;
 use std::sync::Arc;
 
 use fluvial_base::manifest::{Digest, Entry, File, RelativePath};
+use fluvial_stores::access::location::Location;
+use fluvial_stores::backend::damage::read_or_blame_file;
+use fluvial_stores::backend::objects::Objects;
+use fluvial_stores::backend::uploader::Uploader;
+use fluvial_stores::backend::{Detail, Found, Reader, StorageBackend, Written};
+use fluvial_stores::error::TransferError;
+use fluvial_stores::open::OpenMount;
 use tokio::sync::{OnceCell, Semaphore, SemaphorePermit};
 
-use crate::backend::damage::read_or_blame_file;
-use crate::backend::objects::Objects;
-use crate::backend::uploader::Uploader;
-use crate::backend::{Detail, Found, Reader, StorageBackend, Written};
-use crate::hashing::digest::has_contents;
-use crate::records::listing::{Listed, Listing, OpenMount};
-use crate::{Location, TransferError, read_digest};
+use crate::hashing::digest::{has_contents, read_digest};
+use crate::records::listing::{Listed, Listing};
 
 /// How many files may be hashed or copied through the agent at the same time. Each holds one part in memory, in
 /// addition to the memory of the pass.

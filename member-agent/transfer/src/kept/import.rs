@@ -4,6 +4,8 @@ use std::cmp::Ordering;
 use std::sync::OnceLock;
 
 use fluvial_base::manifest::{Built, Entry, File, RelativePath, Root, TreeBuilder, walk};
+use fluvial_stores::backend::Reader;
+use fluvial_stores::error::TransferError;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 
@@ -11,10 +13,9 @@ use super::area::{Method, Wanted, list_area};
 use super::index::has_other_key;
 use super::keeper::{Inventory, Keep, Keeper};
 use super::reader::KeptVersion;
-use crate::backend::Reader;
 use crate::gate::Permit;
+use crate::records::blocks::BlockStore;
 use crate::records::listing::{Listed, built};
-use crate::{BlockStore, TransferError};
 
 /// Adds the version `root` to those that a copy keeps, by saving the files in which it differs from `base`, the copy's
 /// current manifest.

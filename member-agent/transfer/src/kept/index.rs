@@ -5,13 +5,14 @@ use std::ops::ControlFlow;
 use std::path::PathBuf;
 
 use fluvial_base::manifest::{Change, Difference, Digest, Entry, File, Item, RelativePath, Root, diff, lookup, walk};
+use fluvial_stores::backend::Tag;
+use fluvial_stores::error::TransferError;
 use rusqlite::{ToSql, params};
 use tempfile::TempDir;
 
 use super::area::Wanted;
-use crate::backend::Tag;
+use crate::records::blocks::BlockStore;
 use crate::records::listing::{Listed, Listing, PAGE};
-use crate::{BlockStore, TransferError};
 
 const SCHEMA: &str = "
     CREATE TABLE needed (path TEXT, digest BLOB, is_digest INTEGER, PRIMARY KEY (path, digest)) WITHOUT ROWID;

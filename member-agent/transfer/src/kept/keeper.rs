@@ -4,6 +4,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use fluvial_base::manifest::{Digest, Entry, File, RelativePath, Root};
+use fluvial_stores::access::location::Location;
+use fluvial_stores::backend::damage::read_or_blame_file;
+use fluvial_stores::backend::local::blocking;
+use fluvial_stores::backend::{Found, StorageBackend, Tag};
+use fluvial_stores::error::TransferError;
 use futures::future::BoxFuture;
 use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
 use serde::{Deserialize, Serialize};
@@ -11,12 +16,9 @@ use tokio::sync::{Mutex, MutexGuard, OnceCell};
 
 use super::area::{Area, Method, Wanted, file_at, is_gone};
 use super::index::{Index, Needed, has_other_contents};
-use crate::backend::damage::read_or_blame_file;
-use crate::backend::local::blocking;
-use crate::backend::{Found, StorageBackend, Tag};
+use crate::records::blocks::BlockStore;
 use crate::records::journal::DoneFile;
 use crate::records::listing::{Listed, Listing};
-use crate::{BlockStore, Location, TransferError};
 
 /// How many files of an area are processed concurrently.
 pub(super) const CONCURRENT_FILES: usize = 16;

@@ -2,8 +2,9 @@
 
 use fluvial_base::file_report::{self, FileReason, ReportedFile};
 use fluvial_base::manifest::{Edit, RelativePath, Root};
+use fluvial_stores::error::TransferError;
 
-use crate::{BlockStore, TransferError};
+use crate::records::blocks::BlockStore;
 
 /// The manifest `version` without the files that the file report `report` lists as lost. Blocks the thread.
 pub fn without_lost(version: Root, report: Root, blocks: &BlockStore) -> Result<Root, TransferError> {

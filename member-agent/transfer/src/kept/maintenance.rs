@@ -2,6 +2,8 @@
 //! versions from other copies.
 
 use fluvial_base::manifest::{RelativePath, Root};
+use fluvial_stores::backend::local::blocking;
+use fluvial_stores::error::TransferError;
 use futures::future::BoxFuture;
 use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
 
@@ -9,10 +11,10 @@ use super::area::{Method, Wanted, name_of};
 use super::import::import_rewritten;
 use super::keeper::{CONCURRENT_FILES, Inventory, Keep, Keeper};
 use super::reader::KeptVersion;
-use crate::backend::local::blocking;
 use crate::gate::Permit;
+use crate::records::blocks::BlockStore;
+use crate::records::journal::Journal;
 use crate::records::listing::Listed;
-use crate::{BlockStore, Journal, TransferError};
 
 /// Removes the saved files that no version in `roots` needs from the area of kept files that `permit` covers, and then
 /// imports versions from other copies.

@@ -13,15 +13,16 @@ use bytes::Bytes;
 use fluvial_base::backends::Capabilities;
 use fluvial_base::manifest::{BlockHash, Digest, Entry, File, ReadError, RelativePath, Root, lookup, walk};
 use fluvial_macros::dyn_async;
+use fluvial_stores::backend::local::blocking;
+use fluvial_stores::backend::readonly::Source;
+use fluvial_stores::backend::{Attributes, Detail, Found, Reader, Tag, owners_table};
+use fluvial_stores::error::TransferError;
 use quick_cache::sync::Cache;
 use tokio::sync::{Mutex, mpsc};
 
 use super::area::{Wanted, file_at, is_gone, name_of};
-use crate::backend::local::blocking;
-use crate::backend::readonly::Source;
-use crate::backend::{Attributes, Detail, Found, Reader, Tag, owners_table};
 use crate::hashing::digest;
-use crate::{BlockStore, TransferError};
+use crate::records::blocks::BlockStore;
 
 /// The maximum number of files in each of the caches of an open version.
 const KNOWN_FILES: usize = 1024;
@@ -272,8 +273,10 @@ impl Source for KeptVersion {
 
     /// Succeeds if either the copy or its area of kept files exists.
     async fn probe(&self) -> Result<(), TransferError> {
-        match self.copy.probe(crate::Access::Read).await {
-            Err(TransferError::NotFound { .. }) => self.area.probe(crate::Access::Read).await,
+        match self.copy.probe(fluvial_stores::access::location::Access::Read).await {
+            Err(TransferError::NotFound { .. }) => {
+                self.area.probe(fluvial_stores::access::location::Access::Read).await
+            }
             probed => probed,
         }
     }

@@ -19,11 +19,11 @@ use fluvial_base::manifest::{BlockHash, Built, Edit, Root, block::MAX_BLOCK_BYTE
 use fluvial_base::poison::{IgnorePoison as _, Locked as _};
 use fluvial_blocks::{Access, BlockDatabase};
 use fluvial_runtime::clock;
+use fluvial_stores::error::TransferError;
 use tempfile::TempDir;
 
 use self::recent::{Recent, SUPERSEDED};
 use super::range_hashes::RangeHashes;
-use crate::TransferError;
 
 /// Blocks on disk. Calls block the thread.
 #[derive(Debug, Clone)]

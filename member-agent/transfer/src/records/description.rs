@@ -16,13 +16,15 @@ use std::fmt;
 use bytes::Bytes;
 use fluvial_base::claim::{Claim, DIRECTORY, Predecessor};
 use fluvial_base::manifest::{BlockHash, File, RelativePath, Root, decode, short_hash};
+use fluvial_stores::access::location::Location;
+use fluvial_stores::backend::local::blocking;
+use fluvial_stores::backend::{Attributes, StorageBackend};
+use fluvial_stores::error::TransferError;
 use futures::future::BoxFuture;
 
 use self::object::{MAX_OBJECT_BYTES, Object, PART_BYTES};
-use crate::backend::local::blocking;
-use crate::backend::{Attributes, StorageBackend};
+use crate::records::blocks::BlockStore;
 use crate::records::listing::for_each_file;
-use crate::{BlockStore, Location, TransferError};
 
 /// The name of the directory of descriptions inside Fluvial's own directory.
 pub(crate) const CATALOG: &str = "catalog";

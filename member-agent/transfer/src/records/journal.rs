@@ -20,11 +20,11 @@ use blake3::hazmat::ChainingValue;
 use fluvial_base::manifest::{Digest, Entry, RelativePath, Root};
 use fluvial_base::poison::Locked as _;
 use fluvial_base::transfer::Changes;
+use fluvial_stores::backend::Tag;
+use fluvial_stores::error::TransferError;
 use rusqlite::{Connection, OptionalExtension, params};
 
 pub(crate) use self::outcomes::Outcome;
-use crate::TransferError;
-use crate::backend::Tag;
 use crate::records::checked_database::CheckedDatabase;
 use crate::records::database::Durability;
 use crate::records::listing::scope::Scope;

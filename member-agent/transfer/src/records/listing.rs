@@ -22,6 +22,12 @@ pub(crate) use fluvial_base::file_report::without_data::EMPTY_SHADOWED;
 use fluvial_base::file_report::{FileReason, ReportedFile};
 use fluvial_base::manifest::{BuildError, Built, DIRECTORY_MODE, Digest, Entry, RelativePath, Totals, TreeBuilder};
 use fluvial_base::poison::Locked as _;
+use fluvial_stores::access::location::Location;
+use fluvial_stores::backend::local::blocking;
+use fluvial_stores::backend::objects::Objects;
+use fluvial_stores::backend::{Detail, Found, LISTING_QUEUE, Reader, Tag, raw_keys};
+use fluvial_stores::error::TransferError;
+use fluvial_stores::open::OpenMount;
 use futures::FutureExt;
 use futures::future::{BoxFuture, Either, select};
 use rusqlite::{Connection, OpenFlags, OptionalExtension, Row, params};
@@ -30,10 +36,7 @@ use tokio::sync::mpsc;
 pub(crate) use self::cursor::{Cursor, HasPath, PAGE};
 pub(crate) use self::encoding::{DIRECTORY, FILE, columns, entry_at, path_at};
 use self::hash_index::HashIndex;
-use crate::backend::local::blocking;
-use crate::backend::objects::Objects;
-use crate::backend::{Detail, Found, LISTING_QUEUE, Reader, Tag, raw_keys};
-use crate::{BlockStore, Location, TransferError};
+use crate::records::blocks::BlockStore;
 
 const SHADOWED: &str = "a directory has the same name";
 const SUMS: &str = "SELECT COALESCE(SUM(kind <> 1), 0) AS files, COALESCE(SUM(kind = 1), 0) AS dirs,
@@ -62,29 +65,6 @@ impl<'a> Rows<'a> {
 impl HasPath for Listed {
     fn path(&self) -> &RelativePath {
         &self.path
-    }
-}
-
-/// An opened backend and its path in the dataset.
-#[derive(Clone)]
-pub struct OpenMount {
-    /// The path in the dataset at which the backend's tree appears.
-    pub path: RelativePath,
-    /// The backend that has the files.
-    pub backend: Arc<dyn Reader>,
-}
-
-impl OpenMount {
-    /// Converts a path in the dataset to the path within this mount's backend. Other paths are returned unchanged.
-    pub fn below(&self, path: &RelativePath) -> RelativePath {
-        let below = path.strip_prefix(&self.path).or_else(|| raw_keys::unmounted(&self.path, path));
-        below.unwrap_or_else(|| path.clone())
-    }
-}
-
-impl std::fmt::Debug for OpenMount {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("OpenMount").field("path", &self.path).field("place", &self.backend.name()).finish()
     }
 }
 

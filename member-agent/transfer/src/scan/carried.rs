@@ -9,12 +9,13 @@ use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
 use fluvial_base::manifest::{Entry, File, RelativePath, Root, Totals, diff, lookup, walk};
+use fluvial_stores::error::TransferError;
 
 use super::copied::Copied;
+use crate::records::blocks::BlockStore;
 use crate::records::listing::kept::Manifests;
 use crate::records::listing::scope::MAX_CHANGES;
 use crate::records::listing::{Listed, Listing, Rows};
-use crate::{BlockStore, TransferError};
 
 /// A manifest in which some or all files have digests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

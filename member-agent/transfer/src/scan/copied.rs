@@ -3,10 +3,11 @@
 //! A record is used only if it has the listed revision, so the manifest is the same as with requests.
 
 use fluvial_base::manifest::{Digest, Entry};
+use fluvial_stores::backend::Detail;
+use fluvial_stores::error::TransferError;
 
-use crate::backend::Detail;
+use crate::records::journal::Journal;
 use crate::records::listing::{Listed, tag_in};
-use crate::{Journal, TransferError};
 
 /// The jobs of a journal that have copied the scanned sources.
 #[derive(Clone)]
@@ -75,9 +76,9 @@ impl Copied {
 #[cfg(test)]
 mod tests {
     use fluvial_base::manifest::{File, RelativePath};
+    use fluvial_stores::backend::Tag;
 
     use super::*;
-    use crate::backend::Tag;
     use crate::records::journal::{Done, DoneFile};
 
     #[test]

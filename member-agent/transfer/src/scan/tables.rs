@@ -8,10 +8,10 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use fluvial_base::manifest::RelativePath;
+use fluvial_stores::backend::local::blocking;
+use fluvial_stores::error::TransferError;
 
 use super::Scanner;
-use crate::TransferError;
-use crate::backend::local::blocking;
 use crate::copy::state::tables::{Tables, for_rows_below};
 use crate::records::listing::{Listed, Listing, PAGE};
 use crate::records::table_formats::{DELTA, Role};

@@ -7,8 +7,10 @@ use std::path::Path;
 use bytes::Bytes;
 use fluvial_base::backends;
 use fluvial_base::manifest::{Entry, RelativePath};
-use fluvial_transfer::backend::{Detail, Found};
-use fluvial_transfer::{Access, Location, TransferError, copy};
+use fluvial_stores::access::location::{Access, Location};
+use fluvial_stores::backend::{Detail, Found};
+use fluvial_stores::error::TransferError;
+use fluvial_transfer::copy::copy;
 use tokio::sync::mpsc;
 
 use super::{listed, path};

@@ -1,7 +1,9 @@
 //! Runs the backend contract tests once for each backend in `backends::ALL`.
 
 use fluvial_base::backends::{self, Authority, Backend};
-use fluvial_transfer::{Access, Location, copy, probe};
+use fluvial_stores::access::location::{Access, Location};
+use fluvial_stores::open::probe;
+use fluvial_transfer::copy::copy;
 
 use super::reads::{arrives, make, reads};
 use super::{LEAST_ODD, LESS_ODD, ODD, holds, holds_behind};

@@ -6,8 +6,12 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
 use fluvial_base::manifest::{File, RelativePath};
-use fluvial_transfer::backend::{Attributes, TargetState};
-use fluvial_transfer::{Access, Location, TransferError, copy, probe, remove_tree};
+use fluvial_stores::access::location::{Access, Location};
+use fluvial_stores::backend::{Attributes, TargetState};
+use fluvial_stores::error::TransferError;
+use fluvial_stores::open::probe;
+use fluvial_transfer::copy::copy;
+use fluvial_transfer::remove::remove_tree;
 use tokio_util::sync::CancellationToken;
 
 use crate::support::azurite::{ACCOUNT, Azurite, KEY};

@@ -4,8 +4,9 @@
 use std::time::Duration;
 
 use fluvial_base::command_environment::{self, DIGEST_OPTION};
-use fluvial_transfer::access::credentials::{Account, Cloud, Signed};
-use fluvial_transfer::{Location, TransferError};
+use fluvial_stores::access::credentials::{Account, Cloud, Signed};
+use fluvial_stores::access::location::Location;
+use fluvial_stores::error::TransferError;
 use serde_json::{Value, json};
 
 use crate::support::tokens::{PROOF, Tokens};

@@ -2,8 +2,11 @@
 
 use std::fs;
 
-use fluvial_transfer::backend::Detail;
-use fluvial_transfer::{Access, Location, TransferError, copy, probe};
+use fluvial_stores::access::location::{Access, Location};
+use fluvial_stores::backend::Detail;
+use fluvial_stores::error::TransferError;
+use fluvial_stores::open::probe;
+use fluvial_transfer::copy::copy;
 
 use crate::contract::{listed, path};
 use crate::support::hf::{Hub, TOKEN};

@@ -8,9 +8,10 @@ use bytes::Bytes;
 use fluvial_base::archive::RestoreTier;
 use fluvial_base::file_report::FileReason;
 use fluvial_base::manifest::{Entry, File};
-use fluvial_transfer::backend::bucket::Restore;
-use fluvial_transfer::backend::{Attributes, Detail, Reader, StorageBackend};
-use fluvial_transfer::{Location, TransferError};
+use fluvial_stores::access::location::Location;
+use fluvial_stores::backend::bucket::Restore;
+use fluvial_stores::backend::{Attributes, Detail, Reader, StorageBackend};
+use fluvial_stores::error::TransferError;
 
 use crate::contract::{file, listed, path};
 use crate::support::azurite::{ACCOUNT, Azurite, CONTAINER, KEY};

@@ -10,9 +10,12 @@ use std::fs;
 use std::sync::Mutex;
 
 use fluvial_base::manifest::RelativePath;
-use fluvial_transfer::backend::Detail;
-use fluvial_transfer::backend::objects::Objects;
-use fluvial_transfer::{Access, Location, Scan, TransferError, copy};
+use fluvial_stores::access::location::{Access, Location};
+use fluvial_stores::backend::Detail;
+use fluvial_stores::backend::objects::Objects;
+use fluvial_stores::error::TransferError;
+use fluvial_transfer::copy::copy;
+use fluvial_transfer::scan::Scan;
 use tokio_util::sync::CancellationToken;
 
 use crate::support::proxy::{Act, ProxiedRequest, Proxy};

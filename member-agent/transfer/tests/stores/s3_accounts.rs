@@ -6,8 +6,11 @@ use std::sync::{Arc, Mutex};
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use fluvial_base::manifest::{File, RelativePath};
-use fluvial_transfer::backend::Attributes;
-use fluvial_transfer::{Access, CopyJob, Environment, Location, copy, probe};
+use fluvial_stores::access::environment::Environment;
+use fluvial_stores::access::location::{Access, Location};
+use fluvial_stores::backend::Attributes;
+use fluvial_stores::open::probe;
+use fluvial_transfer::copy::{CopyJob, copy};
 
 use crate::support::proxy::{Act, Proxy};
 use crate::support::*;

@@ -9,8 +9,12 @@ use std::sync::atomic::Ordering::SeqCst;
 
 use bytes::Bytes;
 use fluvial_base::file_report::FileReason;
-use fluvial_transfer::backend::{Attributes, Detail};
-use fluvial_transfer::{Access, CopyJob, Location, TransferError, copy, probe, remove_tree};
+use fluvial_stores::access::location::{Access, Location};
+use fluvial_stores::backend::{Attributes, Detail};
+use fluvial_stores::error::TransferError;
+use fluvial_stores::open::probe;
+use fluvial_transfer::copy::{CopyJob, copy};
+use fluvial_transfer::remove::remove_tree;
 use tokio_util::sync::CancellationToken;
 
 use crate::contract::{file, listed, path};

@@ -4,8 +4,12 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 
 use fluvial_base::storage_check::Outcome;
-use fluvial_transfer::backend::{Attributes, Tag};
-use fluvial_transfer::{Access, CopyJob, Location, TransferError, copy, probe, remove_tree};
+use fluvial_stores::access::location::{Access, Location};
+use fluvial_stores::backend::{Attributes, Tag};
+use fluvial_stores::error::TransferError;
+use fluvial_stores::open::probe;
+use fluvial_transfer::copy::{CopyJob, copy};
+use fluvial_transfer::remove::remove_tree;
 
 use crate::contract::{file, path};
 use crate::support::azurite::{ACCOUNT, Azurite, CONTAINER};

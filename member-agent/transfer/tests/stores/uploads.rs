@@ -4,9 +4,12 @@ use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
 use std::sync::{Arc, Barrier, Mutex};
 
-use fluvial_transfer::backend::Attributes;
-use fluvial_transfer::backend::uploads::{UNRECORDED_COPY, UNRECORDED_UPLOAD};
-use fluvial_transfer::{CopyJob, Location, ScanHistory, TransferError, copy, discard};
+use fluvial_stores::access::location::Location;
+use fluvial_stores::backend::Attributes;
+use fluvial_stores::backend::uploads::{UNRECORDED_COPY, UNRECORDED_UPLOAD};
+use fluvial_stores::error::TransferError;
+use fluvial_transfer::copy::{CopyJob, copy, discard};
+use fluvial_transfer::scan::ScanHistory;
 use tokio_util::sync::CancellationToken;
 
 use crate::contract::{file, path};
@@ -185,7 +188,7 @@ async fn a_rescan_asks_only_about_new_objects(store: &Store, bench: &Bench) {
     let scan = async || {
         requests.store(0, SeqCst);
         let history = ScanHistory { listing: Some(blocks.scan_listing("source").unwrap()), ..ScanHistory::default() };
-        fluvial_transfer::scan(&mounts, &blocks, history, CancellationToken::new()).await.unwrap();
+        fluvial_transfer::scan::scan(&mounts, &blocks, history, CancellationToken::new()).await.unwrap();
         requests.load(SeqCst)
     };
     scan().await;

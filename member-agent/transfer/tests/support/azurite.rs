@@ -6,7 +6,7 @@ use std::net::TcpStream;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use fluvial_transfer::Location;
+use fluvial_stores::access::location::Location;
 
 use super::sas::account_token;
 use super::{bed, reserve_port};

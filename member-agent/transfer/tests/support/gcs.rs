@@ -4,7 +4,8 @@ use std::sync::{Arc, Mutex};
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
-use fluvial_transfer::{Location, TransferContext};
+use fluvial_stores::access::context::TransferContext;
+use fluvial_stores::access::location::Location;
 use serde_json::{Value, json};
 
 use super::recorded::{

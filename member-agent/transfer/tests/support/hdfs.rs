@@ -4,7 +4,7 @@ use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
-use fluvial_transfer::Location;
+use fluvial_stores::access::location::Location;
 
 use super::bed;
 

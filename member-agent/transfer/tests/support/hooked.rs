@@ -8,16 +8,18 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use fluvial_base::backends::Capabilities;
 use fluvial_base::file_report::ReportedFile;
 use fluvial_base::manifest::{Digest, Entry, File, RelativePath};
 use fluvial_macros::dyn_async;
-use fluvial_transfer::backend::bucket::Bucket;
-use fluvial_transfer::backend::owners::Owners;
-use fluvial_transfer::backend::relay::Relay;
-use fluvial_transfer::backend::{
-    Attributes, Capabilities, Detail, Download, Found, PartLimits, Reader, StorageBackend, Tag, TargetState, Written,
+use fluvial_stores::access::location::Access;
+use fluvial_stores::backend::bucket::Bucket;
+use fluvial_stores::backend::owners::Owners;
+use fluvial_stores::backend::relay::Relay;
+use fluvial_stores::backend::{
+    Attributes, Detail, Download, Found, PartLimits, Reader, StorageBackend, Tag, TargetState, Written,
 };
-use fluvial_transfer::{Access, TransferError};
+use fluvial_stores::error::TransferError;
 use tokio::sync::mpsc;
 
 type Result<T> = std::result::Result<T, TransferError>;

@@ -2,9 +2,11 @@
 
 use fluvial_base::manifest::{BlockHash, Digest, Entry, Root, walk};
 use fluvial_macros::dyn_async;
-use fluvial_transfer::backend::readonly::Source as _;
+use fluvial_stores::access::location::Location;
+use fluvial_stores::backend::readonly::Source as _;
+use fluvial_stores::error::TransferError;
 use fluvial_transfer::kept::{BlockFetcher, KeptVersion};
-use fluvial_transfer::{BlockStore, Location, TransferError};
+use fluvial_transfer::records::blocks::BlockStore;
 
 struct AllLocal;
 

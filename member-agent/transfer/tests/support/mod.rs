@@ -27,11 +27,14 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use fluvial_base::manifest::RelativePath;
 use fluvial_base::transfer::MirrorRules;
-use fluvial_transfer::copy::Mode;
-use fluvial_transfer::{
-    BlockStore, CopyContext, CopyJob, CopyReport, Journal, Location, Progress, Scan, SourceMount, TransferContext,
-    TransferError, copy, discard, remove_tree,
-};
+use fluvial_stores::access::context::TransferContext;
+use fluvial_stores::access::location::{Location, SourceMount};
+use fluvial_stores::error::TransferError;
+use fluvial_transfer::copy::{CopyContext, CopyJob, CopyReport, Mode, Progress, copy, discard};
+use fluvial_transfer::records::blocks::BlockStore;
+use fluvial_transfer::records::journal::Journal;
+use fluvial_transfer::remove::remove_tree;
+use fluvial_transfer::scan::Scan;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -229,7 +232,7 @@ pub async fn scan(
     cancel: CancellationToken,
 ) -> Result<Scan, TransferError> {
     let mounts: Vec<_> = mounts.iter().map(SourceMount::open).collect::<Result<_, _>>()?;
-    fluvial_transfer::scan(&mounts, blocks, fluvial_transfer::ScanHistory::default(), cancel).await
+    fluvial_transfer::scan::scan(&mounts, blocks, fluvial_transfer::scan::ScanHistory::default(), cancel).await
 }
 
 pub fn at_root(location: Location) -> Vec<SourceMount> {
@@ -426,6 +429,6 @@ pub fn mirror(source: &Location, target: &Location, previous: Option<&CopyReport
 }
 
 /// Returns the permit to remove `location`, without naming other locations that it might overlap or an owner's claim.
-pub async fn permit(location: &Location) -> fluvial_transfer::Permit {
-    fluvial_transfer::Gate::new(location.clone()).open(fluvial_transfer::Intent::Remove).await.unwrap()
+pub async fn permit(location: &Location) -> fluvial_transfer::gate::Permit {
+    fluvial_transfer::gate::Gate::new(location.clone()).open(fluvial_transfer::gate::Intent::Remove).await.unwrap()
 }

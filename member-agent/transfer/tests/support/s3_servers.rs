@@ -4,7 +4,7 @@ use std::fs;
 use std::process::{Child, Command};
 use std::time::{Duration, Instant};
 
-use fluvial_transfer::Location;
+use fluvial_stores::access::location::Location;
 
 use super::{BUCKET, bed, reserve_port};
 

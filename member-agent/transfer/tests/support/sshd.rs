@@ -14,7 +14,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 
-use fluvial_transfer::{Location, TransferContext};
+use fluvial_stores::access::context::TransferContext;
+use fluvial_stores::access::location::Location;
 use nix::unistd::{getgid, getuid};
 
 pub const PASSWORD: &str = "tester-secret";

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::UNIX_EPOCH;
 
-use fluvial_transfer::Location;
+use fluvial_stores::access::location::Location;
 use rustls::{ServerConfig, ServerConnection, StreamOwned};
 
 /// The server's capabilities.

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use fluvial_base::manifest::{BlockHash, Digest, Entry, File, RelativePath, Root, Selection, walk};
-use fluvial_transfer::BlockStore;
+use fluvial_transfer::records::blocks::BlockStore;
 use rusqlite::{Connection, OptionalExtension as _, params};
 
 use super::{Index, Object, Prepared, failed, object_of, stored};

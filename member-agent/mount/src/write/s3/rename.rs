@@ -7,8 +7,8 @@ use std::io;
 use std::sync::Arc;
 
 use fluvial_base::manifest::{Entry, RelativePath};
-use fluvial_transfer::backend::objects::live::{Descendant, MAX_SERVER_SIDE_COPY_BYTES};
-use fluvial_transfer::backend::{Found, Reader, StorageBackend, Tag};
+use fluvial_stores::backend::objects::live::{Descendant, MAX_SERVER_SIDE_COPY_BYTES};
+use fluvial_stores::backend::{Found, Reader, StorageBackend, Tag};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use nix::libc;
 

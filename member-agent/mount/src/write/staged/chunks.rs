@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-use fluvial_transfer::backend::Tag;
+use fluvial_stores::backend::Tag;
 
 /// The unit in which a file is staged.
 pub const CHUNK_BYTES: u64 = 1 << 20;

@@ -7,10 +7,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use fluvial_base::manifest::{File as FileEntry, RelativePath};
-use fluvial_transfer::TransferError;
-use fluvial_transfer::backend::objects::Objects;
-use fluvial_transfer::backend::uploader::Uploader;
-use fluvial_transfer::backend::{Attributes, Reader, StorageBackend, Tag};
+use fluvial_stores::backend::objects::Objects;
+use fluvial_stores::backend::uploader::Uploader;
+use fluvial_stores::backend::{Attributes, Reader, StorageBackend, Tag};
+use fluvial_stores::error::TransferError;
 
 use super::chunks::{Chunks, covering};
 use crate::files::read_file;

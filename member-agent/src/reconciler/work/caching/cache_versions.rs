@@ -12,8 +12,8 @@ use fluvial_model::protocol::desired::{CacheWork, Endpoint, PinnedVersion, Work,
 use fluvial_model::protocol::report::{CachePhase, CacheReport, Problem};
 use fluvial_model::reason::Reason;
 use fluvial_model::tenancy::lending::Access;
-use fluvial_transfer::backend::readonly::ReadOnly;
-use fluvial_transfer::records::listing::OpenMount;
+use fluvial_stores::backend::readonly::ReadOnly;
+use fluvial_stores::open::OpenMount;
 
 use crate::peers::peer_cache::NodesBackend;
 use crate::reconciler::folders;

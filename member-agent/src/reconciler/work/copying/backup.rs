@@ -13,7 +13,10 @@ use fluvial_model::protocol::desired::{
 use fluvial_model::protocol::report::{
     BackupReport, FoundSnapshots, MigrateReport, Report, RepositoryReport, RestoreReport, WrittenSnapshot,
 };
-use fluvial_transfer::{BlockStore, CopyContext, Intent, Progress, TransferContext};
+use fluvial_stores::access::context::TransferContext;
+use fluvial_transfer::copy::{CopyContext, Progress};
+use fluvial_transfer::gate::Intent;
+use fluvial_transfer::records::blocks::BlockStore;
 use secrecy::SecretString;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
@@ -278,7 +281,7 @@ async fn with_repository<T: Send + 'static>(
 async fn blocking<T: Send + 'static>(
     call: impl FnOnce() -> Result<T, BackupError> + Send + 'static,
 ) -> Result<T, BackupError> {
-    let cancelled = |_| fluvial_transfer::TransferError::Cancelled { op: "use a repository" };
+    let cancelled = |_| fluvial_stores::error::TransferError::Cancelled { op: "use a repository" };
     fluvial_runtime::spawn_blocking(call).await.map_err(cancelled)?
 }
 

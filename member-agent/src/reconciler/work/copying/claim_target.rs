@@ -7,7 +7,7 @@ use fluvial_model::protocol::desired::MigrateWork;
 use fluvial_model::protocol::report::Problem;
 use fluvial_model::reason::Reason;
 use fluvial_operator::receiver;
-use fluvial_transfer::backend::StorageBackend;
+use fluvial_stores::backend::StorageBackend;
 use fluvial_transfer::copy::abort_uploads;
 use tokio::time::{Instant, sleep, timeout};
 

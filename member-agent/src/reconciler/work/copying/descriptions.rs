@@ -7,9 +7,10 @@ use fluvial_model::kinds::Progress;
 use fluvial_model::manifest::Root;
 use fluvial_model::protocol::desired::MigrateWork;
 use fluvial_model::protocol::report::{MigratePhase, MigrateReport, PassResult, Report};
+use fluvial_stores::access::location::Location;
 use fluvial_transfer::inspect::inventory::check_manifests;
+use fluvial_transfer::records::blocks::BlockStore;
 use fluvial_transfer::records::description;
-use fluvial_transfer::{BlockStore, Location};
 
 use crate::reconciler::report::WorkError;
 use crate::reconciler::work::tasks::CopyTasks;

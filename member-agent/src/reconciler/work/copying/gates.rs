@@ -7,9 +7,10 @@ use fluvial_model::protocol::preconditions::{self, Preconditions};
 use fluvial_model::protocol::report::{ClaimReport, Problem, Report};
 use fluvial_model::reason::Reason;
 use fluvial_model::tenancy::lending::Access;
-use fluvial_transfer::gate::{Comparison, NearbyPlace, Reach};
+use fluvial_stores::access::context::TransferContext;
+use fluvial_stores::access::location::Location;
+use fluvial_transfer::gate::{Comparison, Gate, Intent, NearbyPlace, Reach};
 use fluvial_transfer::records::description::Update;
-use fluvial_transfer::{Gate, Intent, Location, TransferContext};
 use futures::{FutureExt as _, TryFutureExt as _};
 
 use crate::reconciler::report::WorkError;

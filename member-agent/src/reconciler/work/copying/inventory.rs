@@ -16,9 +16,10 @@ use fluvial_model::protocol::desired::{DatasetKey, Endpoint};
 use fluvial_model::protocol::report::Problem;
 use fluvial_model::reason::Reason;
 use fluvial_proto::v1::TakeInventory;
+use fluvial_stores::access::location::Location;
 use fluvial_transfer::inspect::inventory::{self, Candidate};
+use fluvial_transfer::records::blocks::BlockStore;
 use fluvial_transfer::records::description::{self, Series};
-use fluvial_transfer::{BlockStore, Location};
 use futures::StreamExt as _;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
@@ -188,7 +189,7 @@ impl Requests {
         series: &Series,
         dry_run: bool,
     ) -> Result<Contents, String> {
-        let failure_text = |error: fluvial_transfer::TransferError| chain(&error);
+        let failure_text = |error: fluvial_stores::error::TransferError| chain(&error);
         let invalid_description = |why: String| format!("its description is not valid: {why}");
         let scratch = self.core.blocks.scratch().map_err(failure_text)?;
         let store = BlockStore::open(scratch.path()).map_err(failure_text)?;

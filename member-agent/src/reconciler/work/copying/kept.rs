@@ -7,9 +7,10 @@ use fluvial_model::protocol::report::{
     Inventory, KeepReport, MigratePhase, MigrateReport, PassResult, Problem, Report, Version,
 };
 use fluvial_model::reason::Reason;
+use fluvial_stores::access::location::{Access, Location};
 use fluvial_transfer::copy::Undo;
+use fluvial_transfer::gate::Intent;
 use fluvial_transfer::kept::{Keep, covered_by, import, maintain};
-use fluvial_transfer::{Access, Intent, Location};
 
 use crate::reconciler::report::{self, WorkError};
 use crate::reconciler::work::tasks::CopyTasks;

@@ -14,15 +14,17 @@ use fluvial_model::protocol::report::{
 };
 use fluvial_model::reason::Reason;
 use fluvial_model::transfer;
-use fluvial_transfer::backend::limited::{Limit, Limited, Rate};
+use fluvial_stores::access::location::{Location, SourceMount};
+use fluvial_stores::backend::limited::{Limit, Limited, Rate};
+use fluvial_stores::error::TransferError;
+use fluvial_stores::open::OpenMount;
 use fluvial_transfer::copy::{
-    Mode, Restored, abandon_listings, abort_uploads, clear_spool, copy_between, discard, discard_from_shared, forget,
+    CopyContext, CopyJob, CopyReport, Mode, Progress, Restored, Verify, abandon_listings, abort_uploads, clear_spool,
+    copy_between, discard, discard_from_shared, forget,
 };
-use fluvial_transfer::records::listing::OpenMount;
-use fluvial_transfer::{
-    CopyContext, CopyJob, CopyReport, Intent, Location, Progress, SourceMount, TransferError, Verify, kept,
-    remove_mirror, remove_tree,
-};
+use fluvial_transfer::gate::Intent;
+use fluvial_transfer::kept;
+use fluvial_transfer::remove::{remove_mirror, remove_tree};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 

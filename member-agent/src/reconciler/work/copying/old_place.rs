@@ -11,8 +11,9 @@ use fluvial_model::display::first_paths;
 use fluvial_model::display::human_bytes;
 use fluvial_model::manifest::RelativePath;
 use fluvial_model::protocol::desired::MigrateWork;
-use fluvial_transfer::TransferError;
-use fluvial_transfer::records::listing::{Listed, OpenMount};
+use fluvial_stores::error::TransferError;
+use fluvial_stores::open::OpenMount;
+use fluvial_transfer::records::listing::Listed;
 use fluvial_transfer::records::table_formats::metadata::absolute_by_name;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 

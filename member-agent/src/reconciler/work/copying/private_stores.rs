@@ -4,9 +4,10 @@ use fluvial_model::causes::chain;
 use fluvial_model::protocol::desired::MigrateWork;
 use fluvial_model::protocol::report::Problem;
 use fluvial_model::reason::Reason;
-use fluvial_transfer::backend::Reader;
+use fluvial_stores::access::location::Access;
+use fluvial_stores::backend::Reader;
+use fluvial_stores::error::TransferError;
 use fluvial_transfer::inspect::health::in_time;
-use fluvial_transfer::{Access, TransferError};
 
 use super::migrate::copy_of;
 use crate::reconciler::report::WorkError;

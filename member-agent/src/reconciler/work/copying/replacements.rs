@@ -12,7 +12,7 @@ use fluvial_model::manifest::{Aspect, Change, Difference, Entry, ReadError, Rela
 use fluvial_model::protocol::desired::{MigrateWork, Mirror};
 use fluvial_model::protocol::report::Problem;
 use fluvial_model::reason::Reason;
-use fluvial_transfer::BlockStore;
+use fluvial_transfer::records::blocks::BlockStore;
 use fluvial_transfer::records::table_formats::table_of_commit;
 
 use crate::reconciler::report::WorkError;

@@ -11,7 +11,8 @@ use fluvial_model::protocol::desired::{LocationPass, MigrateWork, Work};
 use fluvial_model::protocol::report::Problem;
 use fluvial_model::reason::Reason;
 use fluvial_model::tenancy::lending;
-use fluvial_transfer::{Access, TransferError};
+use fluvial_stores::access::location::Access;
+use fluvial_stores::error::TransferError;
 use jiff::Timestamp;
 
 use super::migrate::copy_of;
@@ -126,7 +127,7 @@ impl<'a> Stall<'a> {
                 Ok(location) if !end.uri.is_local() => location,
                 _ => continue,
             };
-            match tokio::time::timeout(PROBE_TIMEOUT, fluvial_transfer::probe(&location, Access::Read)).await {
+            match tokio::time::timeout(PROBE_TIMEOUT, fluvial_stores::open::probe(&location, Access::Read)).await {
                 Ok(Err(error)) if error.is_transient() && !error.is_throttled() => return Some(error),
                 Ok(_) => {}
                 Err(_) => {

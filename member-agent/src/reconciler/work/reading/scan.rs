@@ -4,9 +4,10 @@ use fluvial_model::kinds::dataset::history::KnownDigests;
 use fluvial_model::protocol::desired::{Endpoint, ScanWork};
 use fluvial_model::protocol::report::{Problem, Report, ScanReport, Version};
 use fluvial_model::reason::Reason;
-use fluvial_transfer::records::listing::OpenMount;
-use fluvial_transfer::scan::{Copied, Digests, Scanned, scan_or_list};
-use fluvial_transfer::{Access, ScanHistory, TransferError};
+use fluvial_stores::access::location::Access;
+use fluvial_stores::error::TransferError;
+use fluvial_stores::open::OpenMount;
+use fluvial_transfer::scan::{Copied, Digests, ScanHistory, Scanned, scan_or_list};
 use tokio_util::sync::CancellationToken;
 
 use crate::reconciler::report::{self, WorkError};

@@ -9,10 +9,12 @@ use fluvial_model::protocol::desired::{DatasetKey, Endpoint};
 use fluvial_model::protocol::inspection::{Comparison, ListPage, ListRequest};
 use fluvial_model::reason::Reason;
 use fluvial_model::tenancy::lending;
+use fluvial_stores::access::location::{Access, Location, SourceMount};
+use fluvial_stores::error::TransferError;
+use fluvial_stores::open::OpenMount;
 use fluvial_transfer::inspect::entries::Entries;
 use fluvial_transfer::inspect::{contents, ends};
-use fluvial_transfer::records::listing::{Listed, OpenMount};
-use fluvial_transfer::{Access, Location, SourceMount, TransferError};
+use fluvial_transfer::records::listing::Listed;
 use quick_cache::sync::Cache;
 use serde_json::{Value, json};
 use tokio::sync::Semaphore;
@@ -105,7 +107,7 @@ impl Locations {
             return Ok(());
         }
         // Write and delete a test file. A refused deletion is an error only if the caller needs to delete.
-        let write_result = fluvial_transfer::probe(&location, Access::Write).await;
+        let write_result = fluvial_stores::open::probe(&location, Access::Write).await;
         probed.cannot_delete = matches!(
             write_result,
             Err(TransferError::Denied { op: "remove", .. }

@@ -15,7 +15,7 @@ use fluvial_model::protocol::watch::{Pace, WatchReport};
 use fluvial_model::reason::Reason;
 use fluvial_model::tenancy::lending::Access;
 use fluvial_runtime::Turns;
-use fluvial_transfer::access::sqs::Queue;
+use fluvial_stores::access::sqs::Queue;
 use fluvial_transfer::hashing::fingerprint::fingerprint;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};

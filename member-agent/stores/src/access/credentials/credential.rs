@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime};
 use reqsign_core::time::Timestamp;
 use serde_json::Value;
 
-use crate::TransferError;
+use crate::error::TransferError;
 
 /// An access key of AWS or Alibaba Cloud.
 #[derive(Clone, PartialEq, Eq, Hash)]

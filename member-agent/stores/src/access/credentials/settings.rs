@@ -8,9 +8,9 @@ use super::cache::Source;
 use super::credential::Failure;
 use super::host::Host;
 use super::signer::Protocol;
-use crate::TransferError;
 use crate::access::connect::Trust;
 use crate::access::location::Location;
+use crate::error::TransferError;
 
 /// The result of reading a location's settings for one cloud. The fields become those of an `Account`.
 pub(super) struct Resolved {

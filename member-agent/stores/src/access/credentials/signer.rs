@@ -11,8 +11,8 @@ use super::cache::{Slot, Source};
 use super::credential::{Failure, Keys, Secret};
 use super::host::Host;
 use super::shared_key;
-use crate::TransferError;
 use crate::access::context::TransferContext;
+use crate::error::TransferError;
 
 /// How a store wants its requests signed.
 pub(super) enum Protocol {

@@ -14,11 +14,11 @@ use reqwest::redirect::Policy;
 use tokio::time::Instant;
 use url::Url;
 
-use crate::TransferError;
 use crate::access::location::Location;
 use crate::backend::advice;
 use crate::backend::transport::exchange::{Connection, Expected, Reply};
 use crate::backend::transport::http::{REQUEST_LIMIT, client_of};
+use crate::error::TransferError;
 
 const DEFAULT_ENDPOINT: &str = "https://huggingface.co";
 const MAX_REDIRECTS: usize = 10;

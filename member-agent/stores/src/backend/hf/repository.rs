@@ -10,11 +10,11 @@ use serde::de::DeserializeOwned;
 use url::Url;
 
 use super::client::{Answer, Client, Want};
-use crate::TransferError;
 use crate::access::location::Location;
 use crate::backend::transport::exchange::Reply;
 use crate::backend::transport::http::retried;
 use crate::backend::types::is_hex;
+use crate::error::TransferError;
 
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 /// How many signed download links are cached.

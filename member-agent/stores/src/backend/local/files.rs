@@ -10,13 +10,13 @@ use fluvial_base::manifest::RelativePath;
 use nix::errno::Errno;
 use nix::unistd::{Whence, lseek64};
 
-use crate::TransferError;
 use crate::access::protected::{self, Protected};
 use crate::backend::calls::Calls;
 use crate::backend::groups::Groups;
 use crate::backend::selector::Selector;
 use crate::backend::skipped::SkipLog;
 use crate::backend::types::{PROBE, TEMPORARY, Tag, is_hex};
+use crate::error::TransferError;
 
 /// The error kind for a link that leads out of the permitted directory. `openat2` uses the same one.
 pub(super) const OUTSIDE: io::ErrorKind = io::ErrorKind::CrossesDevices;

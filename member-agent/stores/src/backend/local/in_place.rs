@@ -27,7 +27,6 @@ use super::files::{Inner, is_temporary, tag_of, temporary_name};
 use super::threads::{has_own_thread, with_directory_of_series};
 use super::writers::Writers;
 use super::{LocalBackend, write};
-use crate::TransferError;
 use crate::access::context::TransferContext;
 use crate::access::location::Access;
 use crate::backend::attributes::Attributes;
@@ -38,6 +37,7 @@ use crate::backend::relay::Relay;
 use crate::backend::temporaries::Temporaries;
 use crate::backend::types::{Detail, Found, PartLimits, Tag, TargetState, Written};
 use crate::backend::{Download, Reader, StorageBackend, advice, skipped};
+use crate::error::TransferError;
 
 /// A target directory that is written directly, so that others see each file as soon as it is complete.
 pub(crate) struct InPlace {

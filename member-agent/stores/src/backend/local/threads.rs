@@ -7,8 +7,8 @@ use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 
 use super::directory::OpenDirectory;
-use crate::TransferError;
 use crate::backend::calls::joined;
+use crate::error::TransferError;
 
 const CANCELLED: TransferError = TransferError::Cancelled { op: "run a blocking call" };
 

@@ -22,15 +22,15 @@ use tokio::sync::mpsc;
 use super::files::{Inner, OUTSIDE, is_temporary, mtime_of, tag_of};
 use super::losses::Losses;
 use super::{acl, write};
-use crate::TransferError;
 use crate::access::{data_dirs, protected};
 use crate::backend::selector::Pass;
 use crate::backend::skipped;
 use crate::backend::types::{Found, Tag, check_link, check_link_target};
+use crate::error::TransferError;
 
 /// Appended to a listing prefix to select exactly one entry and everything below it. That entry is looked up directly,
 /// whereas any other prefix needs a scan of its directory.
-pub(crate) const EXACT: &str = "/.";
+pub const EXACT: &str = "/.";
 /// How many entries are sent as one batch, because waking the receiver costs more than listing a file.
 const BURST: usize = 512;
 

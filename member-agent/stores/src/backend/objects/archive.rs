@@ -9,9 +9,9 @@ use http::Method;
 
 use super::Objects;
 use super::types::is_archive;
-use crate::TransferError;
 use crate::backend::attributes::Attributes;
 use crate::backend::bucket::{Bucket, Restore};
+use crate::error::TransferError;
 
 /// The most listing pages on which old versions are counted.
 const COUNTED_PAGES: usize = 10;

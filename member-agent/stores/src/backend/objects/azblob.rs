@@ -32,7 +32,8 @@ use crate::backend::key_ranges::{self, KeyRange};
 use crate::backend::transport::exchange::Reply;
 use crate::backend::transport::http::{COMPLETE_LIMIT, FIRST_PAUSE, MAX_PAUSE};
 use crate::backend::types::{if_possible, if_present};
-use crate::{TransferError, xml};
+use crate::error::TransferError;
+use crate::xml;
 
 /// The metadata key that is `true` on an empty blob that stands for a directory.
 const IS_FOLDER: &str = "hdi_isfolder";

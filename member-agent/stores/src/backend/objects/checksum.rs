@@ -12,8 +12,8 @@ use bytes::Bytes;
 use crc_fast::{CrcAlgorithm, checksum, checksum_combine};
 use md5::{Digest as _, Md5};
 
-use crate::TransferError;
 use crate::backend::local::blocking;
+use crate::error::TransferError;
 
 /// Below this many bytes, an MD5 takes under a millisecond, and is computed without a blocking thread.
 const MD5_INLINE: usize = 128 << 10;

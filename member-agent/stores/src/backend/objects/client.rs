@@ -22,13 +22,13 @@ use super::errors::{Failed, may_refuse_crc, names_storage_class, refusal_of_tags
 use super::options::{Header, Options};
 use super::route::Route;
 use super::types::{MTIME, Object, is_archive, show_seconds};
-use crate::TransferError;
 use crate::backend::advice::UNPACKED;
 use crate::backend::attributes::{AttributeSupport, Attributes};
 use crate::backend::checksum_probe::ChecksumProbes;
 use crate::backend::download::Download;
 use crate::backend::transport::exchange::{Connection, Expected, MAX_BUFFERED, Reply, is_too_long};
 use crate::backend::transport::http::{DOT_SEGMENT, REQUEST_LIMIT, body_limit, has_dot_segment, retried};
+use crate::error::TransferError;
 use crate::xml::element;
 
 /// How often one attempt may change its route: once for the region, and once for the addressing style.

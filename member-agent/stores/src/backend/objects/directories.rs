@@ -8,8 +8,8 @@ use tokio::sync::mpsc;
 
 use super::Objects;
 use super::types::Object;
-use crate::TransferError;
 use crate::backend::key_ranges::{CONCURRENCY, KeyRange};
+use crate::error::TransferError;
 
 /// A directory is split into its subdirectories only if a page has keys of at most this many of them. Many small
 /// subdirectories would multiply the requests.

@@ -7,12 +7,12 @@
 use serde_json::Value;
 
 use super::dialects::Dialect;
-use crate::TransferError;
 use crate::backend::advice::{
     ARCHIVED, ARCHIVED_CODE, ARCHIVED_TARGET, CLOCK, CUSTOM_DOMAIN, CUSTOMER_KEY, KMS, LOCKED, NETWORK_RULES,
     NO_ENCRYPTION, POLICY, REGION, REPLACING, STORAGE_CLASS, USER_PROJECT, VIRTUAL_HOST,
 };
 use crate::backend::transport::exchange::Reply;
+use crate::error::TransferError;
 use crate::xml::element;
 
 const CREDENTIALS: &[&str] = &[

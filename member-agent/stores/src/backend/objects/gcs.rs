@@ -21,12 +21,12 @@ use super::multipart;
 use super::resource::{Resource, ResourceCache, describing};
 use super::service::{Service, deepest_first};
 use super::types::{Created, MTIME, Object, Page, has_retrieval_fee, nanoseconds};
-use crate::TransferError;
 use crate::backend::attributes::Attributes;
 use crate::backend::key_ranges::{self, KeyRange};
 use crate::backend::local::blocking;
 use crate::backend::transport::http::COMPLETE_LIMIT;
 use crate::backend::types::if_present;
+use crate::error::TransferError;
 
 /// A page of objects or of folders.
 #[derive(Default, Deserialize)]

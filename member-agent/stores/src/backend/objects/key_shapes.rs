@@ -61,7 +61,7 @@ impl Shape {
 
 /// How a store treats a raw key, which is a key that no ordinary file path can represent.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Support {
+pub enum Support {
     Kept,
     /// The store has real directories, which take the place of markers.
     AsDirectory,

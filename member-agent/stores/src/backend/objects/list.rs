@@ -16,13 +16,13 @@ use super::names::padded;
 use super::s3::listing;
 use super::service::{CONCURRENCY, deepest_first};
 use super::types::{Object, Page, Wanted};
-use crate::TransferError;
 use crate::backend::Reader as _;
 use crate::backend::key_ranges::{self, KeyRange, QUEUED_PAGES, forward};
 use crate::backend::transport::http::{DOT_SEGMENT, has_dot_segment};
 use crate::backend::types::{
     DEFAULT_MODE, Detail, Found, Tag, if_present, is_hidden, is_inner_owners_table, listed_file,
 };
+use crate::error::TransferError;
 
 /// The page size for finding out whether there is any object.
 const SHORT_PAGE: usize = 16;
@@ -31,22 +31,22 @@ const CONCURRENT_PREFIXES: usize = 16;
 
 impl Objects {
     /// Whether a listed object had another storage class than the standard one.
-    pub(crate) fn has_listed_classes(&self) -> bool {
+    pub fn has_listed_classes(&self) -> bool {
         !self.listed_classes.counts().is_empty()
     }
 
     /// The storage classes other than the standard one that listings have shown, each with its number of objects.
-    pub(crate) fn listed_classes(&self) -> BTreeMap<String, u64> {
+    pub fn listed_classes(&self) -> BTreeMap<String, u64> {
         self.listed_classes.counts().clone()
     }
 
-    pub(crate) fn keeps_classes(&self) -> bool {
+    pub fn keeps_classes(&self) -> bool {
         self.client.options.keeps_classes
     }
 
     /// Lists like [`Detail::Tags`], but uses any file metadata that the store's listing includes. Such a file gets its
     /// full entry, and a tag that includes its modification time.
-    pub(crate) async fn list_described(&self, found: mpsc::Sender<Found>) -> Result<(), TransferError> {
+    pub async fn list_described(&self, found: mpsc::Sender<Found>) -> Result<(), TransferError> {
         let may_list_metadata = self.dialect.s3_api.as_ref().is_some_and(|api| api.may_list_metadata);
         let may_be_minio = may_list_metadata && !listing::shows_restores(&self.client);
         self.client.lists_metadata.store(may_be_minio, Ordering::Relaxed);
@@ -99,7 +99,7 @@ impl Objects {
 
     /// If the location names a single object instead of a prefix, returns the name under which it is listed. A positive
     /// result is cached.
-    pub(crate) async fn single_object(&self) -> Result<Option<RelativePath>, TransferError> {
+    pub async fn single_object(&self) -> Result<Option<RelativePath>, TransferError> {
         let key = self.client.prefix.trim_end_matches('/');
         let name = key.rsplit('/').next().and_then(|name| RelativePath::parse(name).ok());
         let name = self.file_name.clone().or(name);

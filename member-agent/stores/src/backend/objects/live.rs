@@ -16,15 +16,15 @@ use super::s3::listing;
 use super::service::CONCURRENCY;
 use super::types::{Object, Wanted};
 use super::{LINK_LIMIT, Objects};
-use crate::TransferError;
 use crate::backend::Reader;
 use crate::backend::attributes::Attributes;
 use crate::backend::key_ranges::KeyRange;
 use crate::backend::types::{Detail, Found, Tag};
+use crate::error::TransferError;
 
 /// The state that a conditional write requires of the object at its key: any, absent, or one version.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Precondition<'a> {
+pub enum Precondition<'a> {
     None,
     Absent,
     Version(&'a Tag),
@@ -54,7 +54,7 @@ pub struct Descendant {
 
 impl Objects {
     /// Downcasts a backend to an object store that supports the calls of this module, which only S3 does.
-    pub(crate) fn if_s3(backend: &dyn Reader) -> Option<&Self> {
+    pub fn if_s3(backend: &dyn Reader) -> Option<&Self> {
         backend.downcast_ref::<Self>().filter(|objects| objects.dialect.has_live_calls)
     }
 
@@ -143,7 +143,7 @@ impl Objects {
 
     /// Lists one page of the entries directly below the root, with [`Detail::Tags`], and returns the token of the next
     /// page. Pass an empty token to start; an empty result token means the end.
-    pub(crate) async fn top_entries(&self, token: String) -> Result<(Vec<Found>, String), TransferError> {
+    pub async fn top_entries(&self, token: String) -> Result<(Vec<Found>, String), TransferError> {
         let range = KeyRange { token, ..KeyRange::all(&self.client.prefix) };
         let page = listing::page(&self.client, &range, "/", self.dialect.page).await?;
         if !range.token.is_empty() && page.next == range.token {
@@ -209,7 +209,7 @@ impl Objects {
 
     /// Writes a small object of Fluvial's own. Fails with [`TransferError::Changed`] if the precondition does not hold.
     /// If the store does not support preconditions, the object is written anyway.
-    pub(crate) async fn put_if(
+    pub async fn put_if(
         &self,
         path: &RelativePath,
         precondition: Precondition<'_>,

@@ -9,22 +9,22 @@ use super::dialects::S3_NAMESPACE;
 use super::s3::listing;
 use super::s3::response::class_of;
 use super::types::{Object, Page};
-use crate::TransferError;
 use crate::backend::Tag;
 use crate::backend::types::is_hidden;
+use crate::error::TransferError;
 
 /// The mode of a retention that nobody can shorten.
 const COMPLIANCE: &str = "COMPLIANCE";
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Retention {
-    pub(crate) mode: String,
-    pub(crate) until: Timestamp,
+pub struct Retention {
+    pub mode: String,
+    pub until: Timestamp,
 }
 
 /// What keeps a version of an object from being deleted.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Locks {
+pub struct Locks {
     pub(crate) retention: Option<Retention>,
     pub(crate) has_legal_hold: bool,
 }
@@ -37,7 +37,7 @@ impl Locks {
 
     /// Returns the locks to add to a copy that has the locks `present`, so that it is protected at least as well as by
     /// `self`. Two retentions merge into the stricter mode and the later date.
-    pub(crate) fn missing_in(&self, present: &Self, now: Timestamp) -> Self {
+    pub fn missing_in(&self, present: &Self, now: Timestamp) -> Self {
         let retention = match (self.retention_at(now), present.retention_at(now)) {
             (Some(wanted), Some(current)) => {
                 let stricter = if wanted.mode == COMPLIANCE { wanted } else { current };
@@ -51,7 +51,7 @@ impl Locks {
     }
 
     /// Names these locks for a message; `None` if none is in force.
-    pub(crate) fn describe(&self, now: Timestamp) -> Option<String> {
+    pub fn describe(&self, now: Timestamp) -> Option<String> {
         let retention = self
             .retention_at(now)
             .map(|Retention { mode, until }| format!("a retention in {} mode until {until:.0}", mode.to_lowercase()));
@@ -59,36 +59,36 @@ impl Locks {
         retention.into_iter().chain(hold).reduce(|retention, hold| format!("{retention} and {hold}"))
     }
 
-    pub(crate) const fn is_empty(&self) -> bool {
+    pub const fn is_empty(&self) -> bool {
         self.retention.is_none() && !self.has_legal_hold
     }
 }
 
 /// A version that is not the current one: the object was overwritten or deleted since.
-pub(crate) struct OldVersion {
+pub struct OldVersion {
     /// The key below the prefix.
-    pub(crate) name: String,
-    pub(crate) id: String,
+    pub name: String,
+    pub id: String,
 }
 
 /// One version of an object.
-pub(crate) struct Version {
-    pub(crate) tag: Tag,
+pub struct Version {
+    pub tag: Tag,
     /// The store's id of the version; empty in a bucket without versions.
     id: String,
-    pub(crate) storage_class: Option<String>,
-    pub(crate) locks: Locks,
+    pub storage_class: Option<String>,
+    pub locks: Locks,
 }
 
 impl Objects {
     /// Whether Object Lock is enabled in the bucket; `None` if the store does not say.
-    pub(crate) async fn has_object_lock(&self) -> Option<bool> {
+    pub async fn has_object_lock(&self) -> Option<bool> {
         self.service.settings().await.object_lock
     }
 
     /// Fails if the credentials may not read an object's locks. S3 would then leave them out of its responses to
     /// [`Self::current_version`], without an error.
-    pub(crate) async fn require_lock_access(&self, path: &RelativePath) -> Result<(), TransferError> {
+    pub async fn require_lock_access(&self, path: &RelativePath) -> Result<(), TransferError> {
         let key = self.key_to_read(path).await?;
         for (op, query) in [("read the retention of", "retention"), ("read the legal hold of", "legal-hold")] {
             match self.client.request(op, Method::GET, &key).flag(query).send().await {
@@ -100,13 +100,13 @@ impl Objects {
         Ok(())
     }
 
-    pub(crate) async fn current_version(&self, path: &RelativePath) -> Result<Version, TransferError> {
+    pub async fn current_version(&self, path: &RelativePath) -> Result<Version, TransferError> {
         self.version(&self.key_to_read(path).await?, "").await
     }
 
     /// One page of the old versions of the selected objects, and the token of the next page. The token is empty for the
     /// first page, and after the last.
-    pub(crate) async fn list_old_versions(&self, token: &str) -> Result<(Vec<OldVersion>, String), TransferError> {
+    pub async fn list_old_versions(&self, token: &str) -> Result<(Vec<OldVersion>, String), TransferError> {
         let Page { objects, next } = listing::old_versions(&self.client, token).await?;
         let named =
             |object: Object| OldVersion { name: self.client.below(&object.key).to_owned(), id: object.version_id };
@@ -114,7 +114,7 @@ impl Objects {
         Ok((objects.into_iter().map(named).filter(is_selected).collect(), next))
     }
 
-    pub(crate) async fn locks_of(&self, old: &OldVersion) -> Result<Locks, TransferError> {
+    pub async fn locks_of(&self, old: &OldVersion) -> Result<Locks, TransferError> {
         Ok(self.version(&format!("{}{}", self.client.prefix, old.name), &old.id).await?.locks)
     }
 
@@ -153,12 +153,7 @@ impl Objects {
     }
 
     /// Adds locks to exactly this version of an object.
-    pub(crate) async fn lock(
-        &self,
-        path: &RelativePath,
-        version: &Version,
-        locks: &Locks,
-    ) -> Result<(), TransferError> {
+    pub async fn lock(&self, path: &RelativePath, version: &Version, locks: &Locks) -> Result<(), TransferError> {
         let retention = locks.retention.as_ref().map(|Retention { mode, until }| {
             let fields = format!("<Mode>{mode}</Mode><RetainUntilDate>{until}</RetainUntilDate>");
             ("retention", format!("<Retention{S3_NAMESPACE}>{fields}</Retention>"))

@@ -7,12 +7,12 @@ use serde::Deserialize;
 use super::checksum::{CRC_HEADER, Payload, Receipt, combined, parse_crc, show_crc};
 use super::client::{Client, Request};
 use super::types::Created;
-use crate::TransferError;
 use crate::backend::attributes::Attributes;
 use crate::backend::transport::exchange::Reply;
 use crate::backend::transport::http::COMPLETE_LIMIT;
 use crate::backend::types::if_present;
 use crate::backend::uploads::{UNRECORDED_COPY, UNRECORDED_UPLOAD};
+use crate::error::TransferError;
 use crate::xml::element;
 
 #[derive(Default, Deserialize)]

@@ -18,7 +18,6 @@ use super::options::Options;
 use super::route::Route;
 use super::s3::S3;
 use super::service::Service;
-use crate::TransferError;
 use crate::access::credentials::{Account, Cloud, s3_endpoints, selected_options};
 use crate::access::location::Location;
 use crate::access::protected;
@@ -26,6 +25,7 @@ use crate::backend::attributes::AttributeSupport;
 use crate::backend::selector::Selector;
 use crate::backend::skipped::SkipLog;
 use crate::backend::transport::exchange::Connection;
+use crate::error::TransferError;
 
 /// The domains of Azure's clouds, the public one first.
 const AZURE_DOMAINS: [&str; 3] = ["core.windows.net", "core.chinacloudapi.cn", "core.usgovcloudapi.net"];

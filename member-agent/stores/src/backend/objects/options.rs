@@ -10,9 +10,9 @@ use sha2::Sha256;
 use url::Url;
 
 use super::dialects::{CustomerKey, Dialect, S3};
-use crate::TransferError;
 use crate::access::connect::is_loopback;
 use crate::access::location::Location;
+use crate::error::TransferError;
 
 /// S3's options for new objects. Each is named like its header.
 const ENCRYPTION: [&str; 2] = ["server_side_encryption", "server_side_encryption_aws_kms_key_id"];

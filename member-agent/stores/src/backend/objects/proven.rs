@@ -34,11 +34,11 @@ use super::Objects;
 use super::checksum::etag_of_parts;
 use super::s3::copy::Copying;
 use super::types::{Created, Object, tag};
-use crate::TransferError;
 use crate::backend::Reader as _;
 use crate::backend::attributes::Attributes;
 use crate::backend::local::blocking;
 use crate::backend::types::{Tag, if_possible, is_md5_tag};
+use crate::error::TransferError;
 
 /// After this many copies in a row that the store has refused or not proven, no more are tried.
 const MAX_FAILURES: u32 = 16;
@@ -72,14 +72,14 @@ impl Checksum {
 }
 
 /// One version of an object, with a checksum that can verify a server-side copy of it.
-pub(crate) struct Provable {
+pub struct Provable {
     object: Object,
     checksum: Checksum,
-    pub(crate) attributes: Attributes,
+    pub attributes: Attributes,
 }
 
 impl Provable {
-    pub(crate) fn file(&self) -> File {
+    pub fn file(&self) -> File {
         self.object.file()
     }
 
@@ -95,7 +95,7 @@ impl Provable {
 
 impl Objects {
     /// Whether server-side copies from `from` are expected to be verifiable. This makes no request.
-    pub(crate) fn proves_copies_from(&self, from: &Self) -> bool {
+    pub fn proves_copies_from(&self, from: &Self) -> bool {
         self.dialect.store.proves_copies
             && self.reaches(from)
             && self.failed_copies.load(Ordering::Relaxed) < MAX_FAILURES
@@ -103,7 +103,7 @@ impl Objects {
 
     /// Looks up the version `listed` of a file, with a checksum that can verify a server-side copy. Returns `None` if
     /// it has no such checksum, is archived, or has changed.
-    pub(crate) async fn provable(&self, path: &RelativePath, listed: &Tag) -> Result<Option<Provable>, TransferError> {
+    pub async fn provable(&self, path: &RelativePath, listed: &Tag) -> Result<Option<Provable>, TransferError> {
         let key = self.key_to_read(path).await?;
         let (object, part_size) = tokio::join!(self.service.stat_with_crc(&key), self.part_size(&key, listed));
         let is_readable = |found: &Object| found.is_file() && found.archive.is_none() && found.tag() == *listed;
@@ -134,7 +134,7 @@ impl Objects {
 
     /// Copies an object of `from` to `to` server-side, with the mode and time of `file`. Returns the copy's tag if its
     /// checksum matches the source's. Otherwise `to` may have been replaced with an unverified copy.
-    pub(crate) async fn copy_proven(
+    pub async fn copy_proven(
         &self,
         (from, source): (&Self, &Provable),
         to: &RelativePath,
@@ -205,7 +205,7 @@ impl Objects {
 
     /// Whether the tags `listed` and `recorded` are both MD5s of a whole object and differ, which proves that the
     /// contents differ.
-    pub(crate) async fn has_other_md5(
+    pub async fn has_other_md5(
         &self,
         path: &RelativePath,
         listed: &Tag,
@@ -220,11 +220,7 @@ impl Objects {
 
     /// Reads the version `listed` of a file, and returns whether the contents match the store's checksum. Returns
     /// `None` without reading if the store has no checksum.
-    pub(crate) async fn has_own_checksum(
-        &self,
-        path: &RelativePath,
-        listed: &Tag,
-    ) -> Result<Option<bool>, TransferError> {
+    pub async fn has_own_checksum(&self, path: &RelativePath, listed: &Tag) -> Result<Option<bool>, TransferError> {
         let Some(Provable { object, checksum, .. }) = self.provable(path, listed).await? else { return Ok(None) };
         let part_size = if let Checksum::Md5OfParts(size) = checksum { size } else { object.size.max(1) };
         let mut crc = self.dialect.crc.map(|crc| Box::new(CrcDigest::new(crc)));

@@ -17,12 +17,12 @@ use super::key_shapes::{Shape, Support};
 use super::names::padded;
 use super::s3::listing::shows_restores;
 use super::types::{Object, Wanted};
-use crate::TransferError;
 use crate::backend::attributes::Attributes;
 use crate::backend::key_ranges::KeyRange;
 use crate::backend::raw_keys;
 use crate::backend::transport::http::{DOT_SEGMENT, has_dot_segment};
 use crate::backend::types::{Found, PROBE, is_hidden};
+use crate::error::TransferError;
 
 /// How long the result of a probe is trusted. It expires because the server behind an address may be replaced.
 const VALIDITY: Duration = Duration::from_hours(1);
@@ -32,11 +32,11 @@ impl Objects {
     /// paths.
     ///
     /// Without this call every path is taken literally, so a path that a user gives cannot reach a raw key.
-    pub(crate) fn allow_raw_keys(&self) {
+    pub fn allow_raw_keys(&self) {
         self.raw_keys.are_allowed.store(true, Ordering::Relaxed);
     }
 
-    pub(crate) fn has_raw_keys(&self) -> bool {
+    pub fn has_raw_keys(&self) -> bool {
         self.raw_keys.are_allowed.load(Ordering::Relaxed)
     }
 
@@ -84,12 +84,7 @@ impl Objects {
 
     /// Returns whether this store would preserve the unusual key that `path` encodes, for an object of `size` bytes.
     /// With `may_probe`, it writes test objects; otherwise untested keys count as kept.
-    pub(crate) async fn support_of(
-        &self,
-        path: &RelativePath,
-        size: u64,
-        may_probe: bool,
-    ) -> Result<Support, TransferError> {
+    pub async fn support_of(&self, path: &RelativePath, size: u64, may_probe: bool) -> Result<Support, TransferError> {
         let key = self.key(path);
         let refusal = match key.as_str() {
             "." | ".." => Some("no URL can name this key"),
@@ -112,14 +107,14 @@ impl Objects {
     }
 
     /// Whether an object has the metadata of a copied file. The marker that a copy writes for a directory has no time.
-    pub(crate) async fn is_copied_key(&self, path: &RelativePath) -> Result<bool, TransferError> {
+    pub async fn is_copied_key(&self, path: &RelativePath) -> Result<bool, TransferError> {
         let object = unless_refused(self.service.stat(&self.key(path)).await)?;
         Ok(object.is_some_and(|object| object.mtime.is_some() && object.mode.is_some()))
     }
 
     /// Returns the reason if requests cannot reach a listed raw key. That happens only to a key with `.` or `..` as a
     /// component.
-    pub(crate) async fn why_unreachable(&self, path: &RelativePath) -> Option<&'static str> {
+    pub async fn why_unreachable(&self, path: &RelativePath) -> Option<&'static str> {
         let key = self.key(path);
         let is_unreachable =
             has_dot_segment(&key) && matches!(self.service.stat(&key).await, Err(TransferError::BadEntry { .. }));

@@ -26,7 +26,8 @@ use super::types::{Created, Object, Page};
 use crate::backend::attributes::Attributes;
 use crate::backend::key_ranges::{self, KeyRange};
 use crate::backend::types::{if_possible, if_present};
-use crate::{TransferError, xml};
+use crate::error::TransferError;
+use crate::xml;
 
 /// The size of the smallest object that S3 Intelligent-Tiering can archive.
 const MIN_TIERED_BYTES: u64 = 128_000;

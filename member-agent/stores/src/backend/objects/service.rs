@@ -11,9 +11,9 @@ use super::checksum::{Payload, Receipt};
 use super::client::{Client, Request};
 use super::multipart;
 use super::types::{Created, Object, Page};
-use crate::TransferError;
 use crate::backend::attributes::Attributes;
 use crate::backend::key_ranges::{self, KeyRange};
+use crate::error::TransferError;
 
 /// How many requests for single objects, such as deletes, run concurrently.
 pub(super) const CONCURRENCY: usize = 32;

@@ -11,9 +11,9 @@ use super::checksum::{Payload, Receipt, combined};
 use super::errors::names_storage_class;
 use super::s3::copy::Copying;
 use super::types::{Created, Object, tag};
-use crate::TransferError;
 use crate::backend::attributes::Attributes;
 use crate::backend::types::{PROBE, Written, if_possible, if_present};
+use crate::error::TransferError;
 
 impl Objects {
     /// Writes and deletes a test object. It goes below the prefix, because a policy may allow nothing else. Listings
@@ -77,7 +77,7 @@ impl Objects {
 
     /// Whether the store says that it has no such storage class. The probe has a wrong checksum, so that it is not
     /// stored.
-    pub(crate) async fn lacks_class(&self, class: &str) -> Result<bool, TransferError> {
+    pub async fn lacks_class(&self, class: &str) -> Result<bool, TransferError> {
         let key = self.wrong_sum_key();
         let payload = Payload::with_wrong_sums(self.dialect.crc);
         let request = self.client.request("write", Method::PUT, &key).payload(&payload).creating(false);

@@ -2,8 +2,8 @@
 
 use std::io;
 
-use crate::TransferError;
 use crate::backend::advice;
+use crate::error::TransferError;
 
 pub(super) type Result<T> = std::result::Result<T, Error>;
 

@@ -11,9 +11,9 @@ use super::error::{Error, if_possible, if_present};
 use super::parents::Parents;
 use super::place::{Place, join};
 use super::pool::Pool;
-use crate::TransferError;
 use crate::backend::calls::Calls;
 use crate::backend::transport::http::retried;
+use crate::error::TransferError;
 
 /// How many directories are processed at once.
 pub(super) const CONCURRENT_DIRECTORIES: usize = 32;

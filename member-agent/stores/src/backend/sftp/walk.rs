@@ -12,11 +12,11 @@ use tokio::sync::mpsc;
 use super::clock::Settling;
 use super::place::{describe, tag_of};
 use super::tree::{CONCURRENT_DIRECTORIES, CONCURRENT_ENTRIES, Tree};
-use crate::TransferError;
 use crate::backend::local::is_temporary;
 use crate::backend::selector::Selector;
 use crate::backend::skipped::{self, SkipLog};
 use crate::backend::types::{Found, Tag, check_link};
+use crate::error::TransferError;
 
 /// The settings that decide what the listings of an SFTP tree show, and the log of what they skip.
 #[derive(Default)]

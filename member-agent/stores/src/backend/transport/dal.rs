@@ -8,8 +8,8 @@ use opendal_http_transport_reqwest::ReqwestTransport;
 use reqwest::redirect::Policy;
 
 use super::http::{client_of, innermost};
-use crate::TransferError;
 use crate::access::location::Location;
+use crate::error::TransferError;
 
 /// Maximum length of a server message quoted in an error.
 const MAX_QUOTED_MESSAGE: usize = 200;

@@ -8,9 +8,9 @@ use http::header::CONTENT_LENGTH;
 use http::{HeaderMap, Method, StatusCode};
 
 use super::http::{Watchdog, changes, innermost, timed_out};
-use crate::TransferError;
 use crate::access::context::TransferContext;
 use crate::backend::calls::Calls;
+use crate::error::TransferError;
 
 /// Maximum buffer preallocation, since the announced length is untrusted.
 const MAX_RESERVED: u64 = 64 << 20;

@@ -10,11 +10,11 @@ use reqwest::Method;
 use reqwest::redirect::Policy;
 use tokio::sync::Notify;
 
-use crate::TransferError;
 use crate::access::connect::Trust;
 pub(crate) use crate::access::connect::innermost;
 use crate::access::location::Location;
 use crate::backend::transport::signals::{self, Signal};
+use crate::error::TransferError;
 
 /// Attempts per request. With the backoff below, a copy survives an outage of about 6 s.
 pub(crate) const TRIES: u32 = 6;

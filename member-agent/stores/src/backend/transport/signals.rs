@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Signal {
+pub enum Signal {
     /// The store has asked for fewer requests. The call waits and tries again.
     Throttled,
     /// A request has failed for a reason that may be overload, and is tried again.
@@ -22,12 +22,12 @@ tokio::task_local! {
 }
 
 /// Passes a signal to the listener of the current task. Without a listener, it is dropped.
-pub(crate) fn send(signal: Signal) {
+pub fn send(signal: Signal) {
     let _ = LISTENER.try_with(|listener| listener(signal));
 }
 
 /// Wraps `call`, so that `listener` receives the signals that are sent while it runs.
-pub(crate) fn listen<F: Future>(
+pub fn listen<F: Future>(
     listener: impl Fn(Signal) + Send + Sync + 'static,
     call: F,
 ) -> impl Future<Output = F::Output> {

@@ -2,13 +2,13 @@
 
 use fluvial_base::file_report::{FileReason, ReportedFile};
 use fluvial_base::manifest::RelativePath;
+use fluvial_stores::backend::owners::Owners;
+use fluvial_stores::backend::{Reader, StorageBackend};
+use fluvial_stores::error::TransferError;
+use fluvial_stores::open::OpenMount;
 
-use crate::TransferError;
-use crate::backend::owners::Owners;
-use crate::backend::{Reader, StorageBackend};
 use crate::copy::state::pass::Pass;
 use crate::kept::KeptVersion;
-use crate::records::listing::OpenMount;
 
 fn owners_of(backend: &dyn Reader) -> Option<&dyn Owners> {
     KeptVersion::behind(backend).map_or(backend, KeptVersion::copy).as_owners()

@@ -11,16 +11,17 @@ use std::sync::Arc;
 use fluvial_base::causes::chain;
 use fluvial_base::file_report::{FileReason, ReportedFile};
 use fluvial_base::manifest::RelativePath;
+use fluvial_stores::backend::Reader;
+use fluvial_stores::backend::objects::Objects;
+use fluvial_stores::backend::objects::locks::{Locks, OldVersion};
+use fluvial_stores::error::TransferError;
+use fluvial_stores::open::OpenMount;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use jiff::Timestamp;
 
-use crate::TransferError;
-use crate::backend::Reader;
-use crate::backend::objects::Objects;
-use crate::backend::objects::locks::{Locks, OldVersion};
 use crate::copy::state::pass::Pass;
 use crate::flow::Step;
-use crate::records::listing::{Listed, OpenMount, Rows, tag_in};
+use crate::records::listing::{Listed, Rows, tag_in};
 
 /// How many objects are worked on at the same time, at most. Flow control decides how many of them have a request in
 /// flight.

@@ -11,14 +11,15 @@ use std::sync::Arc;
 
 use fluvial_base::file_report::FileReason;
 use fluvial_base::manifest::{Entry, RelativePath};
+use fluvial_stores::backend::owners::{BATCH, OwnerChange, Owners, Ownership, SetOwners};
+use fluvial_stores::backend::{Reader, Tag, written_mode};
+use fluvial_stores::error::TransferError;
+use fluvial_stores::open::OpenMount;
 use nix::libc::{S_IFDIR, S_IFLNK, S_IFMT, S_IFREG};
 
-use crate::TransferError;
-use crate::backend::owners::{BATCH, OwnerChange, Owners, Ownership, SetOwners};
-use crate::backend::{Reader, Tag, written_mode};
 use crate::copy::state::pass::Pass;
 use crate::records::journal::{Done, DoneFile};
-use crate::records::listing::{Listed, OpenMount};
+use crate::records::listing::Listed;
 
 /// Returns the error for a backend that cannot store file owners.
 fn has_no_owners(backend: &dyn Reader) -> TransferError {

@@ -10,17 +10,18 @@ use std::sync::Arc;
 
 use fluvial_base::claim::DIRECTORY;
 use fluvial_base::manifest::RelativePath;
+use fluvial_stores::backend::local::blocking;
+use fluvial_stores::backend::{Detail, Found, StorageBackend, raw_keys};
+use fluvial_stores::error::TransferError;
+use fluvial_stores::open::OpenMount;
 use futures::{StreamExt as _, stream};
 
 use super::last_pass::LastPass;
-use crate::TransferError;
-use crate::backend::local::blocking;
-use crate::backend::{Detail, Found, StorageBackend, raw_keys};
 use crate::copy::job::{CopyContext, CopyJob, Mode};
 use crate::copy::state::listings::listing_file;
 use crate::records::description;
 use crate::records::listing::partial::disjoint;
-use crate::records::listing::{Listed, Listing, OnPage, OpenMount, PAGE};
+use crate::records::listing::{Listed, Listing, OnPage, PAGE};
 
 /// A listing of this many entries costs about as much as one lookup at an object store. Paths are looked up
 /// individually only if that is cheaper than a listing.

@@ -9,13 +9,15 @@ use std::path::PathBuf;
 
 use fluvial_base::file_report::FileReason;
 use fluvial_base::manifest::{RelativePath, Root};
+use fluvial_stores::error::TransferError;
+use fluvial_stores::open::OpenMount;
 
 use crate::copy::job::{CopyContext, CopyJob, Mode};
 use crate::copy::state::listings::listing_file;
 use crate::copy::state::pass::Pass;
+use crate::records::blocks::BlockStore;
 use crate::records::listing::kept::Manifests;
-use crate::records::listing::{Listing, OpenMount, PAGE, lists_raw_keys};
-use crate::{BlockStore, TransferError};
+use crate::records::listing::{Listing, PAGE, lists_raw_keys};
 
 /// An extra label on kept listings, which says that no file failed in the pass that kept them.
 const COMPLETE: &str = "complete";

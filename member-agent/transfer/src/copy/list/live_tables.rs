@@ -11,18 +11,20 @@ use std::sync::Arc;
 
 use fluvial_base::file_report::{FileReason, ReportedFile};
 use fluvial_base::manifest::RelativePath;
+use fluvial_stores::backend::local::blocking;
+use fluvial_stores::backend::{Found, StorageBackend};
+use fluvial_stores::error::TransferError;
+use fluvial_stores::open::OpenMount;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 
 use super::ends::{self, MAX_LOOKUPS};
-use crate::backend::local::blocking;
-use crate::backend::{Found, StorageBackend};
 use crate::copy::job::{CopyContext, CopyJob};
 use crate::copy::state::listings::listing_file;
 use crate::copy::state::tables::{Pinned, Tables, for_rows_below};
+use crate::records::journal::Journal;
 use crate::records::listing::scope::Scope;
-use crate::records::listing::{IGNORE_PAGES, Listed, Listing, OpenMount};
+use crate::records::listing::{IGNORE_PAGES, Listed, Listing};
 use crate::records::table_formats::{Commit, DELTA, Role, is_temporary};
-use crate::{Journal, TransferError};
 
 /// The most bytes of pointer files (which name a table's current version) that are held in memory. A pointer that does
 /// not fit is copied only if it does not change after the listing.

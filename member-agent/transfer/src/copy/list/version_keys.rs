@@ -9,17 +9,18 @@ use std::sync::Arc;
 
 use fluvial_base::manifest::RelativePath;
 use fluvial_base::own_names::RAW_KEYS;
+use fluvial_stores::backend::local::blocking;
+use fluvial_stores::backend::objects::Objects;
+use fluvial_stores::backend::{Detail, Reader, if_present, raw_keys};
+use fluvial_stores::error::TransferError;
+use fluvial_stores::open::OpenMount;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 
-use crate::TransferError;
-use crate::backend::local::blocking;
-use crate::backend::objects::Objects;
-use crate::backend::{Detail, Reader, if_present, raw_keys};
 use crate::copy::job::Mode;
 use crate::copy::state::listings::listing_file;
 use crate::copy::state::run::Run;
 use crate::kept::KeptVersion;
-use crate::records::listing::{Listed, Listing, OpenMount};
+use crate::records::listing::{Listed, Listing};
 
 const CONCURRENT_LOOKUPS: usize = 32;
 const NOT_IN_VERSION: &str = "no version holds such a key, so only a sync from the source copies it";

@@ -5,11 +5,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard};
 
 use fluvial_base::poison::Locked as _;
+use fluvial_stores::access::context::TransferContext;
+use fluvial_stores::backend::calls::{Call, Calls};
 use tokio::sync::{mpsc, oneshot};
 
 use super::messages::{Order, Outcome, Task};
-use crate::access::context::TransferContext;
-use crate::backend::calls::{Call, Calls};
 
 /// The unanswered tasks by number. Each counts as an unfinished write to the target, so that a clean-up waits for it.
 type Waiting = HashMap<u64, (oneshot::Sender<Outcome>, Call)>;

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use fluvial_base::backoff::Backoff;
+use fluvial_stores::access::context::TransferContext;
 use futures::StreamExt as _;
 use rand::seq::SliceRandom as _;
 use tokio::sync::{Semaphore, mpsc};
@@ -18,7 +19,6 @@ use super::cluster::Replies;
 use super::connection::Connection;
 use super::messages::{LEASE, MESSAGE_QUEUE, Order, Outcome, Reply, Settings};
 use super::pool::Pool;
-use crate::access::context::TransferContext;
 
 /// How long a node may take to reach the sources and the target. It is longer than the 30 s after which a hanging
 /// request fails.

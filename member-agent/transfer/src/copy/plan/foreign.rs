@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use fluvial_base::file_report::FileReason;
 use fluvial_base::manifest::{Entry, RelativePath};
+use fluvial_stores::error::TransferError;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 
-use crate::TransferError;
 use crate::copy::remove::is_as_written;
 use crate::copy::state::pass::Pass;
 use crate::copy::state::steps::Owner;

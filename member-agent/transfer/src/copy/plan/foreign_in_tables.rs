@@ -14,9 +14,9 @@ use fluvial_base::manifest::RelativePath;
 use fluvial_base::own_names::{self, CATALOG_DIRECTORY, RELOCATED_PREFIX};
 use fluvial_base::source_filter::Matcher;
 use fluvial_base::transfer::{Changes, MirrorRules};
+use fluvial_stores::backend::raw_keys;
+use fluvial_stores::error::TransferError;
 
-use crate::TransferError;
-use crate::backend::raw_keys;
 use crate::copy::remove::REMOVED;
 use crate::copy::state::pass::Pass;
 use crate::copy::state::steps::Owner;

@@ -4,14 +4,14 @@
 use fluvial_base::file_report::FileReason;
 use fluvial_base::manifest::{Entry, RelativePath, Root, Totals, walk};
 use fluvial_base::transfer::{Changes, Traffic};
+use fluvial_stores::backend::{Detail, Tag, raw_keys};
+use fluvial_stores::error::TransferError;
 
 use super::foreign;
 use super::foreign_in_tables::{self, Fate, ForeignInTables};
 use super::retained::{FOREIGN, LOST_AND_FOUND, Retained};
 use super::traffic::Estimate;
 use super::unlisted;
-use crate::TransferError;
-use crate::backend::{Detail, Tag, raw_keys};
 use crate::copy::job::{Mode, Verify};
 use crate::copy::remove::EDITED;
 use crate::copy::state::modes::final_mode;

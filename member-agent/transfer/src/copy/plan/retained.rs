@@ -8,10 +8,10 @@ use std::sync::Arc;
 
 use fluvial_base::manifest::{RelativePath, lookup};
 use fluvial_base::source_filter::Matcher;
+use fluvial_stores::backend::raw_keys;
+use fluvial_stores::error::TransferError;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 
-use crate::TransferError;
-use crate::backend::raw_keys;
 use crate::copy::job::Mode;
 use crate::copy::state::pass::Pass;
 use crate::gate::Permit;

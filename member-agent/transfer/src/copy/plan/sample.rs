@@ -5,10 +5,10 @@
 
 use std::sync::Arc;
 
+use fluvial_stores::backend::local::blocking;
+use fluvial_stores::error::TransferError;
 use futures::future::join_all;
 
-use crate::TransferError;
-use crate::backend::local::blocking;
 use crate::copy::state::pass::Pass;
 use crate::records::listing::{Listed, Rows};
 

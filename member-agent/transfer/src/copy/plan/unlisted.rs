@@ -6,11 +6,11 @@
 
 use fluvial_base::file_report::{FileReason, ReportedFile};
 use fluvial_base::transfer::Changes;
+use fluvial_stores::backend::skipped::{self, NOT_UTF8};
+use fluvial_stores::error::TransferError;
 
 use super::foreign_in_tables::ForeignInTables;
 use super::retained::{FOREIGN, LOST_AND_FOUND, Retained};
-use crate::TransferError;
-use crate::backend::skipped::{self, NOT_UTF8};
 use crate::copy::job::Mode;
 use crate::copy::remove::REMOVED;
 use crate::copy::state::pass::Pass;

@@ -11,11 +11,11 @@ use bytes::Bytes;
 use fluvial_base::file_report::FileReason;
 use fluvial_base::manifest::RelativePath;
 use fluvial_base::transfer::{Changes, Refusal};
+use fluvial_stores::error::TransferError;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use percent_encoding::percent_decode_str;
 use serde::Deserialize;
 
-use crate::TransferError;
 use crate::copy::remove;
 use crate::copy::state::pass::Pass;
 use crate::copy::state::steps::Owner;

@@ -9,9 +9,9 @@
 use fluvial_base::account::{Account, Class};
 use fluvial_base::file_report::{FileReason, ReportedFile};
 use fluvial_base::manifest::RelativePath;
+use fluvial_stores::backend::{raw_keys, skipped};
+use fluvial_stores::error::TransferError;
 
-use crate::TransferError;
-use crate::backend::{raw_keys, skipped};
 use crate::copy::job::CopyReport;
 use crate::copy::plan::retained::{FOREIGN, LOST_AND_FOUND, Retained};
 use crate::copy::state::pass::Pass;

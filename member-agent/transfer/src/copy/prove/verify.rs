@@ -5,13 +5,12 @@ use std::cell::RefCell;
 
 use fluvial_base::file_report::FileReason;
 use fluvial_base::manifest::{Built, Edit, Entry, RelativePath, Root, TreeBuilder};
+use fluvial_stores::backend::raw_keys;
+use fluvial_stores::error::{NAMED_PATHS, TransferError};
 
-use crate::TransferError;
-use crate::backend::raw_keys;
 use crate::copy::list::last_pass;
 use crate::copy::state::modes::{OWNER, final_mode};
 use crate::copy::state::pass::Pass;
-use crate::error::NAMED_PATHS;
 use crate::records::listing::kept::Manifests;
 use crate::records::listing::scope::{MAX_CHANGES, Scope};
 use crate::records::listing::{Listed, Listing, built};

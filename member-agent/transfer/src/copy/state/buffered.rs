@@ -8,12 +8,12 @@ use std::time::Duration;
 
 use fluvial_base::causes::chain;
 use fluvial_base::poison::Locked as _;
+use fluvial_stores::error::TransferError;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
-use crate::TransferError;
 use crate::copy::progress::Meter;
 
 /// How long a cancelled or paused copy goes on writing what it has read.

@@ -9,12 +9,13 @@ use fluvial_base::archive::CLASS_OF_SOURCE;
 use fluvial_base::causes::chain;
 use fluvial_base::file_report::FileReason;
 use fluvial_base::manifest::RelativePath;
+use fluvial_stores::access::location::Access;
+use fluvial_stores::backend::advice::ARCHIVED_CODE;
+use fluvial_stores::backend::damage::blame_after;
+use fluvial_stores::error::TransferError;
 
 use super::pass::Pass;
-use crate::backend::advice::ARCHIVED_CODE;
-use crate::backend::damage::blame_after;
 use crate::records::listing::Listed;
-use crate::{Access, TransferError};
 
 /// How many other files are tried, to see whether the source can be read at all.
 const WITNESSES: usize = 3;

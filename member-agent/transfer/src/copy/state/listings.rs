@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use crate::Journal;
+use crate::records::journal::Journal;
 
 /// Returns the path of the job's listing named `which`, such as `source`. It lies beside the journal, and its name
 /// includes a hash of the job's id.

@@ -7,10 +7,10 @@
 use fluvial_base::backends::{self, Authority, Backend, Writes};
 use fluvial_base::manifest::{DIRECTORY_MODE, Entry, File};
 use fluvial_base::modes::{self, FILE_MODE};
+use fluvial_stores::backend::Attributes;
+use fluvial_stores::error::TransferError;
 
 use super::pass::Pass;
-use crate::TransferError;
-use crate::backend::Attributes;
 use crate::copy::job::Mode;
 use crate::records::listing::Listed;
 

@@ -10,6 +10,13 @@ use fluvial_base::causes::chain;
 use fluvial_base::file_report::{FileReason, ReportedFile};
 use fluvial_base::manifest::{Digest, Entry, RelativePath};
 use fluvial_base::transfer::Changes;
+use fluvial_stores::access::location::Location;
+use fluvial_stores::backend::damage::read_or_blame_file;
+use fluvial_stores::backend::local::{LocalBackend, blocking};
+use fluvial_stores::backend::objects::Objects;
+use fluvial_stores::backend::{Detail, Reader, StorageBackend, Tag, raw_keys};
+use fluvial_stores::error::TransferError;
+use fluvial_stores::open::OpenMount;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
@@ -18,18 +25,14 @@ use super::run::Run;
 use super::steps::Steps;
 use super::tables::Tables;
 use super::undoing::Undoing;
-use crate::backend::damage::read_or_blame_file;
-use crate::backend::local::{LocalBackend, blocking};
-use crate::backend::objects::Objects;
-use crate::backend::{Detail, Reader, StorageBackend, Tag, raw_keys};
 use crate::copy::job::{CopyJob, Verify};
 use crate::copy::progress::Meter;
 use crate::flow::{Flow, Load, Step, Turn};
 use crate::hashing::digest::{merge, part_value};
 use crate::kept::{Keeper, KeptVersion};
+use crate::records::blocks::BlockStore;
 use crate::records::journal::{DoneFile, Journal};
-use crate::records::listing::{Listed, Listing, OpenMount};
-use crate::{BlockStore, Location, TransferError};
+use crate::records::listing::{Listed, Listing};
 
 /// Data of fewer bytes than this is hashed on the async thread, which is cheaper than using a blocking thread.
 const HASH_INLINE: usize = 128 << 10;

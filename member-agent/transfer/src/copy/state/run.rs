@@ -3,14 +3,15 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use fluvial_stores::backend::StorageBackend;
+use fluvial_stores::open::OpenMount;
+
 use super::buffered::Buffered;
 use super::listings::listing_file;
 use super::top_modes::TopModes;
-use crate::backend::StorageBackend;
 use crate::copy::job::{CopyContext, CopyJob};
 use crate::copy::progress::Meter;
 use crate::flow::{End, Flow};
-use crate::records::listing::OpenMount;
 
 /// One attempt at a job: its opened backends, its flow control and its counters.
 pub(crate) struct Run {

@@ -8,12 +8,12 @@ use std::sync::atomic::Ordering;
 use fluvial_base::causes::chain;
 use fluvial_base::manifest::{Digest, Entry, RelativePath, lookup};
 use fluvial_base::own_names::RAW_KEYS;
+use fluvial_stores::backend::raw_keys;
+use fluvial_stores::error::TransferError;
 
 use super::pass::Pass;
 use super::steps::Owner;
 use super::undoing::Undoing;
-use crate::TransferError;
-use crate::backend::raw_keys;
 use crate::copy::job::Mode;
 use crate::kept::{Keeper, Method, OldFile};
 use crate::records::listing::Listed;

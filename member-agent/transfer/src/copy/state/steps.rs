@@ -5,10 +5,10 @@ use std::path::Path;
 
 use fluvial_base::file_report::{FileReason, ReportedFile};
 use fluvial_base::manifest::{Digest, Entry, RelativePath};
+use fluvial_stores::backend::raw_keys;
+use fluvial_stores::error::TransferError;
 use rusqlite::{OptionalExtension as _, ToSql, params};
 
-use crate::TransferError;
-use crate::backend::raw_keys;
 use crate::records::journal::DoneFile;
 use crate::records::listing::{DIRECTORY, Listed, Listing, PAGE, columns, path_at, tag_in};
 

@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, HashMap};
 
 use bytes::Bytes;
 use fluvial_base::manifest::{Entry, RelativePath};
+use fluvial_stores::backend::Attributes;
+use fluvial_stores::error::TransferError;
 
-use crate::TransferError;
-use crate::backend::Attributes;
 use crate::records::listing::{Listed, Listing, Rows};
 use crate::records::table_formats::{Commit, MARKED};
 

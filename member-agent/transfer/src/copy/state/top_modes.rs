@@ -3,11 +3,12 @@
 use std::sync::Arc;
 
 use fluvial_base::manifest::RelativePath;
+use fluvial_stores::backend::StorageBackend;
+use fluvial_stores::error::TransferError;
+use fluvial_stores::open::OpenMount;
 use tokio::sync::OnceCell;
 
-use crate::TransferError;
-use crate::backend::StorageBackend;
-use crate::records::listing::{OpenMount, top_mode};
+use crate::records::listing::top_mode;
 
 /// Caches the modes of the source's and the target's top directory. Errors are not cached, and clones share the cache.
 #[derive(Clone, Default)]

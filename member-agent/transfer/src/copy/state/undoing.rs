@@ -6,9 +6,10 @@ use std::sync::atomic::AtomicBool;
 use fluvial_base::manifest::Root;
 use fluvial_base::poison::Locked as _;
 use fluvial_base::transfer::SetAside;
+use fluvial_stores::error::TransferError;
 
 use crate::copy::job::{CopyJob, Undo};
-use crate::{Journal, TransferError};
+use crate::records::journal::Journal;
 
 pub(crate) struct Undoing {
     pub(crate) settings: Undo,

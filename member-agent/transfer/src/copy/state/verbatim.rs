@@ -16,14 +16,14 @@ use fluvial_base::file_report::{FileReason, ReportedFile};
 use fluvial_base::manifest::{Entry, RelativePath};
 use fluvial_base::own_names::RAW_KEYS;
 use fluvial_base::transfer::{Changes, MirrorRules};
+use fluvial_stores::backend::objects::Objects;
+use fluvial_stores::backend::objects::key_shapes::Support;
+use fluvial_stores::backend::{Detail, Reader, raw_keys};
+use fluvial_stores::error::TransferError;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 
 use super::pass::Pass;
 use super::run::Run;
-use crate::TransferError;
-use crate::backend::objects::Objects;
-use crate::backend::objects::key_shapes::Support;
-use crate::backend::{Detail, Reader, raw_keys};
 use crate::copy::job::Mode;
 use crate::records::journal::{Done, DoneFile};
 use crate::records::listing::scope::MAX_CHANGES;

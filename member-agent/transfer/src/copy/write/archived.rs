@@ -7,11 +7,11 @@ use fluvial_base::archive::{RestoreTier, Restores};
 use fluvial_base::causes::chain;
 use fluvial_base::file_report::FileReason;
 use fluvial_base::manifest::RelativePath;
+use fluvial_stores::backend::advice::ARCHIVED_CODE;
+use fluvial_stores::backend::bucket::Restore;
+use fluvial_stores::error::TransferError;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 
-use crate::TransferError;
-use crate::backend::advice::ARCHIVED_CODE;
-use crate::backend::bucket::Restore;
 use crate::copy::restored::Restored;
 use crate::copy::state::pass::Pass;
 use crate::copy::state::run::Run;

@@ -9,11 +9,11 @@ use std::time::Duration;
 
 use fluvial_base::file_report::FileReason;
 use fluvial_base::manifest::RelativePath;
+use fluvial_stores::error::TransferError;
 use tokio::task::JoinSet;
 
 use super::file::{record_intents, spawn_copies};
 use super::writer::Writer;
-use crate::TransferError;
 use crate::copy::remove;
 use crate::copy::state::pass::{Pass, settle_all};
 use crate::copy::state::steps::Owner;

@@ -13,16 +13,16 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use fluvial_base::manifest::{Digest, Entry};
+use fluvial_stores::backend::StorageBackend;
+use fluvial_stores::backend::local::blocking;
+use fluvial_stores::backend::relay::{Chunk, ChunkRequest, Chunks};
+use fluvial_stores::error::TransferError;
 use futures::future::try_join_all;
 use futures::{StreamExt as _, TryStreamExt as _};
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::reuse::Candidates;
 use super::writer::Writer;
-use crate::TransferError;
-use crate::backend::StorageBackend;
-use crate::backend::local::blocking;
-use crate::backend::relay::{Chunk, ChunkRequest, Chunks};
 use crate::copy::state::pass::{FileError, hash, version};
 use crate::flow::{Load, Slot, Step};
 use crate::hashing::chunks::{STEP, average_size, read_chunks};

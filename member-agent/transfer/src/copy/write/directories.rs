@@ -8,10 +8,10 @@ use std::sync::Arc;
 use fluvial_base::file_report::{FileReason, ReportedFile};
 use fluvial_base::manifest::{DIRECTORY_MODE, Entry, RelativePath};
 use fluvial_base::modes;
+use fluvial_stores::backend::{Detail, Tag};
+use fluvial_stores::error::TransferError;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 
-use crate::TransferError;
-use crate::backend::{Detail, Tag};
 use crate::copy::state::modes::{OWNER, final_mode};
 use crate::copy::state::pass::Pass;
 use crate::copy::state::top_modes::TopModes;

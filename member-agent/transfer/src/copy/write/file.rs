@@ -1,8 +1,8 @@
 //! Copies one file: read a single version, write, complete, verify, record.
 //!
-//! A file is verified by the target's own checksum comparison ([`crate::backend::Written::checked`]), or by reading it
-//! back if the target has none or the job requires it. A file that has changed since the listing is copied as it is
-//! now, unless it is the commit of a table.
+//! A file is verified by the target's own checksum comparison ([`fluvial_stores::backend::Written::checked`]), or by
+//! reading it back if the target has none or the job requires it. A file that has changed since the listing is copied
+//! as it is now, unless it is the commit of a table.
 
 mod batch;
 
@@ -13,6 +13,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use fluvial_base::file_report::FileReason;
 use fluvial_base::manifest::{Entry, File, RelativePath};
+use fluvial_stores::backend::{Attributes, Detail, Found, Tag, Written};
+use fluvial_stores::error::TransferError;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
@@ -22,8 +24,6 @@ use super::leased::Offered;
 use super::reuse::Candidates;
 use super::server_side::Copied;
 use super::writer::Writer;
-use crate::TransferError;
-use crate::backend::{Attributes, Detail, Found, Tag, Written};
 use crate::copy::job::Mode;
 use crate::copy::state::buffered::deliver;
 use crate::copy::state::pass::{FileError, Pass, hash, settle};

@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use fluvial_base::file_report::{FileReason, ReportedFile};
 use fluvial_base::manifest::Entry;
+use fluvial_stores::error::TransferError;
 
 use super::reuse::Candidates;
-use crate::TransferError;
 use crate::copy::plan::foreign::identify;
 use crate::copy::state::pass::Pass;
 use crate::copy::state::steps::Owner;

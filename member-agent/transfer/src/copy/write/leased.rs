@@ -14,12 +14,12 @@ use std::time::Duration;
 use fluvial_base::file_report::FileReason;
 use fluvial_base::manifest::Entry;
 use fluvial_base::transfer::Payload;
+use fluvial_stores::backend::{Detail, Tag, raw_keys};
+use fluvial_stores::error::TransferError;
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
 use super::reuse::Candidates;
 use super::writer::Writer;
-use crate::TransferError;
-use crate::backend::{Detail, Tag, raw_keys};
 use crate::copy::job::Verify;
 use crate::copy::nodes::{
     Cluster, CopiedFile, FileTask, Lease, Outcome, PartTask, Pool, Sessions, Settings, SourceFile, Task, machines_for,

@@ -8,9 +8,9 @@ use std::sync::Arc;
 
 use fluvial_base::file_report::FileReason;
 use fluvial_base::manifest::RelativePath;
+use fluvial_stores::error::TransferError;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 
-use crate::TransferError;
 use crate::copy::remove::is_as_written;
 use crate::copy::state::pass::{FileError, Pass};
 use crate::copy::state::steps::PlannedRemoval;

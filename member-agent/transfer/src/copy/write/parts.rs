@@ -4,15 +4,15 @@ use std::sync::Arc;
 
 use blake3::hazmat::{ChainingValue, HasherExt as _};
 use fluvial_base::manifest::{Entry, File, RelativePath};
+use fluvial_stores::backend::local::{LocalBackend, blocking};
+use fluvial_stores::backend::uploads::{MAX_COPY_WITHOUT_PARTS, UNRECORDED_COPY, UNRECORDED_UPLOAD};
+use fluvial_stores::backend::{Attributes, Tag, Written};
+use fluvial_stores::error::TransferError;
 
 use super::delta::Delta;
 use super::leased::Offered;
 use super::streamed::Part;
 use super::writer::Writer;
-use crate::TransferError;
-use crate::backend::local::{LocalBackend, blocking};
-use crate::backend::uploads::{MAX_COPY_WITHOUT_PARTS, UNRECORDED_COPY, UNRECORDED_UPLOAD};
-use crate::backend::{Attributes, Tag, Written};
 use crate::copy::state::buffered::deliver;
 use crate::copy::state::pass::{FileError, hash, part_length};
 use crate::flow::{Load, Step};

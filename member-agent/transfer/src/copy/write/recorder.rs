@@ -8,12 +8,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use fluvial_base::manifest::RelativePath;
+use fluvial_stores::backend::StorageBackend;
+use fluvial_stores::backend::local::{blocking, file_of_upload};
+use fluvial_stores::error::TransferError;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout_at};
 
-use crate::TransferError;
-use crate::backend::StorageBackend;
-use crate::backend::local::{blocking, file_of_upload};
 use crate::flow::Flow;
 use crate::records::journal::{Done, Journal};
 

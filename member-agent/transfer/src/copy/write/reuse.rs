@@ -32,11 +32,11 @@ use fluvial_base::file_report::FileReason;
 use fluvial_base::manifest::{Digest, Entry, File, RelativePath};
 use fluvial_base::modes::FILE_MODE;
 use fluvial_base::transfer::Changes;
+use fluvial_stores::backend::{Attributes, Detail, HasMode, Tag, Written, if_present, raw_keys, written_mode};
+use fluvial_stores::error::TransferError;
 use tokio::sync::OnceCell;
 
 use super::writer::Writer;
-use crate::TransferError;
-use crate::backend::{Attributes, Detail, HasMode, Tag, Written, if_present, raw_keys, written_mode};
 use crate::copy::job::Mode;
 use crate::copy::state::pass::{FileError, hash};
 use crate::flow::Step;

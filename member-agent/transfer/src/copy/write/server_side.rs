@@ -8,7 +8,7 @@
 //! [`Writer::copy_in_store`] takes these steps for each file:
 //!
 //! 1. It asks the store for the listed version of the source's object, and for a checksum that can prove a copy.
-//!    `backend/objects/proven.rs` explains the proof.
+//!    `member-agent/stores/src/backend/objects/proven.rs` explains the proof.
 //! 2. It decides whether the file can be recorded without being read ([`can_record`]), and whether the kept versions
 //!    have another object with the same path, size and time.
 //! 3. It sets aside the file that the copy will replace, if a kept version needs that.
@@ -29,13 +29,13 @@ use std::sync::atomic::Ordering;
 use fluvial_base::causes::chain;
 use fluvial_base::manifest::{Digest, Entry, File, RelativePath};
 use fluvial_base::transfer::Changes;
+use fluvial_stores::backend::objects::Objects;
+use fluvial_stores::backend::uploads::UNRECORDED_COPY;
+use fluvial_stores::backend::{Detail, Reader, Tag, is_md5_tag};
+use fluvial_stores::error::TransferError;
 
 use super::reuse::Candidates;
 use super::writer::Writer;
-use crate::TransferError;
-use crate::backend::objects::Objects;
-use crate::backend::uploads::UNRECORDED_COPY;
-use crate::backend::{Detail, Reader, Tag, is_md5_tag};
 use crate::copy::state::pass::FileError;
 use crate::flow::{Load, Step};
 use crate::hashing::digest::has_contents;

@@ -14,10 +14,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use fluvial_base::poison::Locked as _;
+use fluvial_stores::backend::local::blocking;
 use tokio::time::{Instant, sleep_until};
 
-use crate::Journal;
-use crate::backend::local::blocking;
+use crate::records::journal::Journal;
 use crate::records::listing::Listed;
 
 /// Data is spooled only after the target has accepted nothing for this long, so a target that is merely slow causes no
@@ -138,10 +138,10 @@ pub fn clear_spool(journal: &Journal, job: &str) {
 #[cfg(test)]
 mod tests {
     use fluvial_base::manifest::{Entry, RelativePath};
+    use fluvial_stores::backend::Tag;
     use tokio::time::sleep;
 
     use super::*;
-    use crate::backend::Tag;
 
     #[tokio::test(start_paused = true)]
     async fn a_slow_target_causes_no_spooling_and_a_stalled_one_does() {

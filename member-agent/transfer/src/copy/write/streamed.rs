@@ -5,10 +5,10 @@
 
 use blake3::hazmat::ChainingValue;
 use bytes::Bytes;
+use fluvial_stores::backend::Download;
+use fluvial_stores::backend::local::blocking;
 
 use super::writer::Writer;
-use crate::backend::Download;
-use crate::backend::local::blocking;
 use crate::copy::state::pass::{FileError, version};
 use crate::flow::{Load, Step};
 use crate::hashing::digest::part_value;

@@ -5,13 +5,13 @@ use std::sync::{Arc, OnceLock};
 use fluvial_base::file_report::FileReason;
 use fluvial_base::manifest::{Entry, File};
 use fluvial_base::transfer::Changes;
+use fluvial_stores::backend::{Tag, written_mode};
+use fluvial_stores::error::TransferError;
 use tokio::sync::{OnceCell, Semaphore};
 use tokio_util::sync::CancellationToken;
 
 use super::recorder::{Recorder, recorder};
 use super::spool::Spool;
-use crate::TransferError;
-use crate::backend::{Tag, written_mode};
 use crate::copy::job::Mode;
 use crate::copy::nodes::{Cluster, Pool};
 use crate::copy::state::pass::Pass;

@@ -3,9 +3,9 @@
 use std::cell::RefCell;
 
 use fluvial_blocks::Batch;
+use fluvial_stores::error::TransferError;
 
 use super::BlockStore;
-use crate::TransferError;
 
 /// A callback that adds a block to the current batch. The block is stored when the batch is full or the build ends.
 type Put<'a> = &'a dyn Fn(Vec<u8>) -> Result<(), TransferError>;

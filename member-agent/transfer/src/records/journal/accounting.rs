@@ -3,10 +3,10 @@
 
 use fluvial_base::manifest::RelativePath;
 use fluvial_base::transfer::Changes;
+use fluvial_stores::error::TransferError;
 use rusqlite::{OptionalExtension as _, params};
 
 use super::{Journal, outcomes};
-use crate::TransferError;
 use crate::records::listing::{PAGE, path_at};
 
 impl Journal {

@@ -11,14 +11,15 @@ use std::collections::HashSet;
 
 use bytes::Bytes;
 use fluvial_base::manifest::{Digest, File, RelativePath};
+use fluvial_stores::access::location::Location;
+use fluvial_stores::backend::local::blocking;
+use fluvial_stores::backend::{Attributes, StorageBackend};
+use fluvial_stores::error::TransferError;
 use rusqlite::{OptionalExtension as _, params};
 use serde::{Deserialize, Serialize};
 
 use super::Journal;
-use crate::backend::local::blocking;
-use crate::backend::{Attributes, StorageBackend};
 use crate::records::listing::for_each_file;
-use crate::{Location, TransferError};
 
 const HEAD: &str = "head";
 /// The average number of rows in a part.
@@ -287,9 +288,9 @@ async fn get(backend: &dyn StorageBackend, name: &str) -> Result<String, Transfe
 #[cfg(test)]
 mod tests {
     use fluvial_base::manifest::Entry;
+    use fluvial_stores::backend::Tag;
 
     use super::*;
-    use crate::backend::Tag;
     use crate::records::journal::{Done, DoneFile, DonePart, Stage, Upload};
 
     fn file(number: u64, tag: &str) -> DoneFile {

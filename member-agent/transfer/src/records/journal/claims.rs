@@ -1,10 +1,10 @@
 //! The claims that this agent has written, by location. A claim records which copy owns a folder or a bucket's prefix.
 
 use fluvial_base::claim::Claim;
+use fluvial_stores::error::TransferError;
 use rusqlite::params;
 
 use super::Journal;
-use crate::TransferError;
 
 impl Journal {
     /// Returns the ownership claims on the location `place`, on its ancestors and on the locations below it.

@@ -3,10 +3,10 @@
 //! run may displace other contents at the same path.
 
 use fluvial_base::manifest::{Digest, Entry, RelativePath};
+use fluvial_stores::error::TransferError;
 use rusqlite::params;
 
 use super::{Journal, SERIES_SECONDS};
-use crate::TransferError;
 use crate::records::listing::{PAGE, columns, entry_at, path_at};
 
 impl Journal {

@@ -1,9 +1,9 @@
 //! The journal's records of earlier syncs: which jobs have written to each location, and the disks of their targets.
 
+use fluvial_stores::error::TransferError;
 use rusqlite::params;
 
 use super::Journal;
-use crate::TransferError;
 
 /// A job that has synced a source to a target location.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -5,11 +5,11 @@ use std::sync::{Arc, Weak};
 
 use fluvial_base::manifest::{RelativePath, Root};
 use fluvial_base::poison::Locked as _;
+use fluvial_stores::error::TransferError;
 use rusqlite::{OptionalExtension as _, params};
 use tokio::sync::Mutex;
 
 use super::{FILE_TABLES, Journal, Stage};
-use crate::TransferError;
 use crate::records::listing::{PAGE, path_at};
 
 impl Journal {

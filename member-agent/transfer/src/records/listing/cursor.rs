@@ -4,8 +4,7 @@
 use std::cmp::Ordering;
 
 use fluvial_base::manifest::RelativePath;
-
-use crate::TransferError;
+use fluvial_stores::error::TransferError;
 
 /// How many entries are read or written together. A page takes a few hundred KiB.
 pub(crate) const PAGE: usize = 1000;

@@ -7,10 +7,10 @@ use std::fs;
 use std::path::Path;
 
 use fluvial_base::manifest::{RelativePath, Root};
+use fluvial_stores::error::TransferError;
 use rusqlite::params;
 
 use super::{Listing, SUMS, path_at};
-use crate::TransferError;
 
 /// The tables of a kept listing. The table `roots` is dropped so that earlier releases, which look for it, do not use
 /// the listing. They would not maintain the other tables.

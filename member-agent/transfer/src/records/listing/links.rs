@@ -1,9 +1,10 @@
 //! Finds the symbolic links of a listing that lead out of its tree.
 
+use fluvial_stores::backend::check_link;
+use fluvial_stores::error::TransferError;
+
 use super::Listing;
 use super::encoding::path_at;
-use crate::TransferError;
-use crate::backend::check_link;
 
 /// The condition for the rows that may be such links. It has an index, so a pass that changes little reads little.
 const MAY_LEAD_OUT: &str = "target GLOB '/*' OR target GLOB '*..*'";

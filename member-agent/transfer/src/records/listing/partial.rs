@@ -4,13 +4,14 @@ use std::path::Path;
 
 use fluvial_base::manifest::{DIRECTORY_MODE, RelativePath};
 use fluvial_base::own_names::RAW_KEYS;
+use fluvial_stores::backend::local::{EXACT, blocking};
+use fluvial_stores::backend::{LISTING_QUEUE, raw_keys};
+use fluvial_stores::error::TransferError;
+use fluvial_stores::open::OpenMount;
 use rusqlite::{Connection, params};
 use tokio::sync::mpsc;
 
-use super::{FILE, IGNORE_PAGES, Listed, Listing, OpenMount, PAGE, listed, lists_raw_keys, put_directory};
-use crate::TransferError;
-use crate::backend::local::{EXACT, blocking};
-use crate::backend::{LISTING_QUEUE, raw_keys};
+use super::{FILE, IGNORE_PAGES, Listed, Listing, PAGE, listed, lists_raw_keys, put_directory};
 
 /// Up to this many prefixes are always listed one by one, even if a full listing would take fewer requests.
 const FEW_PREFIXES: usize = 8;

@@ -6,13 +6,14 @@ use std::sync::Arc;
 use fluvial_base::file_report::{FileReason, ReportedFile};
 use fluvial_base::manifest::{Entry, RelativePath};
 use fluvial_base::own_names::RAW_KEYS;
+use fluvial_stores::backend::objects::Objects;
+use fluvial_stores::backend::{Found, Reader, Tag, raw_keys};
+use fluvial_stores::error::TransferError;
+use fluvial_stores::open::OpenMount;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use rusqlite::params;
 
-use super::{EMPTY_SHADOWED, Listed, Listing, OpenMount, PAGE};
-use crate::TransferError;
-use crate::backend::objects::Objects;
-use crate::backend::{Found, Reader, Tag, raw_keys};
+use super::{EMPTY_SHADOWED, Listed, Listing, PAGE};
 
 /// The content types with which other tools mark an empty object without a final slash as a directory.
 const DIRECTORY_TYPES: [&str; 2] = ["application/x-directory", "httpd/unix-directory"];

@@ -3,12 +3,13 @@
 
 use fluvial_base::file_report::{self, FileReason, ReportedFile, Summary};
 use fluvial_base::manifest::RelativePath;
+use fluvial_stores::backend::raw_keys;
+use fluvial_stores::error::TransferError;
 use rusqlite::types::Type;
 use rusqlite::{OptionalExtension as _, Row};
 
 use super::{Listed, Listing, PAGE, built, put_reported};
-use crate::backend::raw_keys;
-use crate::{BlockStore, TransferError};
+use crate::records::blocks::BlockStore;
 
 /// Creates the table that lists the files that a pass has changed. It is created on first use, because few passes need
 /// it and the listings of earlier releases lack it.

@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 
 use fluvial_base::manifest::RelativePath;
+use fluvial_stores::error::TransferError;
 
 use super::{Cursor, HasPath, Listing, PAGE, Rows};
-use crate::TransferError;
 
 /// The most changed paths that are looked up one by one. Beyond that, reading all rows in order is about as fast, and
 /// needs no memory.

@@ -4,10 +4,10 @@
 use std::collections::BTreeMap;
 
 use fluvial_base::manifest::{Entry, RelativePath};
+use fluvial_stores::backend::raw_keys;
+use fluvial_stores::error::TransferError;
 
 use super::{Listed, Listing, Rows};
-use crate::TransferError;
-use crate::backend::raw_keys;
 use crate::records::table_formats::metadata::described_directory;
 use crate::records::table_formats::{Commit, DELTA, ICEBERG, Role, table_path};
 

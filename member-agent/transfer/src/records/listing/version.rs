@@ -5,12 +5,13 @@
 use std::path::Path;
 
 use fluvial_base::manifest::{Entry, File, RelativePath, Root, walk};
+use fluvial_stores::backend::local::blocking;
+use fluvial_stores::backend::{Detail, Tag};
+use fluvial_stores::error::{NAMED_PATHS, TransferError};
+use fluvial_stores::open::OpenMount;
 
-use super::{IGNORE_PAGES, Listed, Listing, OpenMount, PAGE, Rows, path_at};
-use crate::backend::local::blocking;
-use crate::backend::{Detail, Tag};
-use crate::error::NAMED_PATHS;
-use crate::{BlockStore, TransferError};
+use super::{IGNORE_PAGES, Listed, Listing, PAGE, Rows, path_at};
+use crate::records::blocks::BlockStore;
 
 /// Whether any file of a version has no digest.
 pub(crate) async fn lacks_digests(root: Root, blocks: &BlockStore) -> Result<bool, TransferError> {

@@ -4,9 +4,9 @@ use std::sync::{Arc, Mutex};
 
 use fluvial_base::archive::BucketSettings;
 use fluvial_base::archive::RestoreTier::{Bulk, Expedited};
-use fluvial_transfer::Location;
-use fluvial_transfer::backend::bucket::Restore;
-use fluvial_transfer::backend::{Attributes, Detail};
+use fluvial_stores::access::location::Location;
+use fluvial_stores::backend::bucket::Restore;
+use fluvial_stores::backend::{Attributes, Detail};
 
 use crate::contract::{file, listed, path};
 use crate::support::recorded::{Answer, Request, serve};

@@ -5,8 +5,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use fluvial_base::copy_options::CopyOptions;
 use fluvial_base::file_report::FileReason;
-use fluvial_transfer::backend::Attributes;
-use fluvial_transfer::{Access, CopyJob, CopyReport, Location, TransferError, copy, probe};
+use fluvial_stores::access::location::{Access, Location};
+use fluvial_stores::backend::Attributes;
+use fluvial_stores::error::TransferError;
+use fluvial_stores::open::probe;
+use fluvial_transfer::copy::{CopyJob, CopyReport, copy};
 
 use super::error;
 use crate::contract::{file, path};

@@ -5,7 +5,8 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use fluvial_base::archive::CLASS_OF_SOURCE;
 use fluvial_base::copy_options::CopyOptions;
 use fluvial_base::file_report::FileReason;
-use fluvial_transfer::{CopyJob, CopyReport, Location, copy};
+use fluvial_stores::access::location::Location;
+use fluvial_transfer::copy::{CopyJob, CopyReport, copy};
 
 use super::error;
 use crate::support::proxy::{Act, Proxy};

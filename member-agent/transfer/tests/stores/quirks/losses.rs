@@ -2,8 +2,9 @@
 
 use fluvial_base::file_report::FileReason;
 use fluvial_base::storage_check::Outcome;
-use fluvial_transfer::backend::Attributes;
-use fluvial_transfer::{CopyJob, Location, copy};
+use fluvial_stores::access::location::Location;
+use fluvial_stores::backend::Attributes;
+use fluvial_transfer::copy::{CopyJob, copy};
 
 use super::error;
 use crate::contract::{file, path};

@@ -1,9 +1,12 @@
 //! Tests the ways in which particular storage services differ from the contract tests' servers. A proxy simulates each
 //! one.
 
-use fluvial_transfer::backend::objects::Objects;
-use fluvial_transfer::backend::{Attributes, Detail, Reader as _, StorageBackend, Tag};
-use fluvial_transfer::{Access, TransferError, copy, probe};
+use fluvial_stores::access::location::Access;
+use fluvial_stores::backend::objects::Objects;
+use fluvial_stores::backend::{Attributes, Detail, Reader as _, StorageBackend, Tag};
+use fluvial_stores::error::TransferError;
+use fluvial_stores::open::probe;
+use fluvial_transfer::copy::copy;
 
 use super::error;
 use crate::contract::{file, listed, path};

@@ -7,9 +7,11 @@ use std::path::PathBuf;
 use anyhow::{Context as _, Result};
 use clap::Args;
 use fluvial_model::manifest::RelativePath;
+use fluvial_stores::access::location::{Location, SourceMount};
 use fluvial_tests::servers::azurite::Azurite;
-use fluvial_transfer::copy::Mode;
-use fluvial_transfer::{BlockStore, CopyContext, CopyJob, Journal, Location, Progress, SourceMount, copy};
+use fluvial_transfer::copy::{CopyContext, CopyJob, Mode, Progress, copy};
+use fluvial_transfer::records::blocks::BlockStore;
+use fluvial_transfer::records::journal::Journal;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 

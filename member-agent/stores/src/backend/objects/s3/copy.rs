@@ -7,7 +7,6 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 use http::Method;
 
 use super::response::created;
-use crate::TransferError;
 use crate::backend::attributes::Attributes;
 use crate::backend::objects::checksum::{Receipt, etag_of_parts};
 use crate::backend::objects::client::{Client, Request, encoded_path};
@@ -17,6 +16,7 @@ use crate::backend::objects::types::{Created, Object};
 use crate::backend::transport::exchange::Reply;
 use crate::backend::transport::http::COMPLETE_LIMIT;
 use crate::backend::types::if_present;
+use crate::error::TransferError;
 
 /// How many parts of one object the store copies at once.
 const CONCURRENT_PARTS: usize = 8;

@@ -7,13 +7,13 @@ use percent_encoding::percent_decode_str;
 use quick_xml::events::Event;
 
 use super::response::{RESTORED, STANDARD, TIERING};
-use crate::TransferError;
 use crate::backend::key_ranges::KeyRange;
 use crate::backend::objects::client::{Client, Request};
 use crate::backend::objects::dialects::S3;
 use crate::backend::objects::types::{
     Object, Page, has_retrieval_fee, is_archive, nanoseconds, parse_seconds, unquoted,
 };
+use crate::error::TransferError;
 use crate::xml::{decode, element};
 
 /// A separator for page tokens that no key in XML can contain. It prefixes a token of ListObjects version 1, and

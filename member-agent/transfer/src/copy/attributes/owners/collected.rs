@@ -1,10 +1,10 @@
 //! The owners that a pass has read at its sources. They are on disk, in the database of the sources' listing.
 
 use fluvial_base::manifest::RelativePath;
+use fluvial_stores::backend::owners::Ownership;
+use fluvial_stores::error::TransferError;
 use rusqlite::{OptionalExtension as _, params};
 
-use crate::TransferError;
-use crate::backend::owners::Ownership;
 use crate::records::listing::Listing;
 
 /// Creates the empty table of owners in the listing's database.

@@ -12,15 +12,16 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use fluvial_base::manifest::{Digest, File, RelativePath};
+use fluvial_stores::backend::local::blocking;
+use fluvial_stores::backend::owners::Ownership;
+use fluvial_stores::backend::uploader::Uploader;
+use fluvial_stores::backend::{Attributes, if_present, owners_table};
+use fluvial_stores::error::TransferError;
+use fluvial_stores::open::OpenMount;
 
 use super::collected;
-use crate::TransferError;
-use crate::backend::local::blocking;
-use crate::backend::owners::Ownership;
-use crate::backend::uploader::Uploader;
-use crate::backend::{Attributes, if_present, owners_table};
 use crate::copy::state::pass::Pass;
-use crate::records::listing::{Listed, OpenMount, PAGE, Rows};
+use crate::records::listing::{Listed, PAGE, Rows};
 
 /// Bytes of the table that one request downloads.
 const READ_STEP: u64 = 4 << 20;

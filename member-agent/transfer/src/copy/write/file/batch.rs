@@ -9,10 +9,10 @@ use std::time::{Duration, Instant};
 
 use fluvial_base::manifest::{Digest, Entry, File};
 use fluvial_base::transfer::Changes;
+use fluvial_stores::backend::Attributes;
+use fluvial_stores::backend::local::on_one_thread;
+use fluvial_stores::error::TransferError;
 
-use crate::TransferError;
-use crate::backend::Attributes;
-use crate::backend::local::on_one_thread;
 use crate::copy::job::Mode;
 use crate::copy::write::writer::Writer;
 use crate::flow::{Load, Slot, Step};
