@@ -17,34 +17,17 @@
 //!
 //! Deliberately absent: evicting placed datasets, pinned or not. One that does not fit is `Partial`, and the planner,
 //! which sees the whole fleet, decides what to remove. Also absent: mounts, retries and choosing a range's owner
-//! ([`peer_cache`] only requests ranges).
+//! ([`fetching::peer_cache`] only requests ranges).
 
-mod access_order;
 mod blocking;
-mod cached_files;
-mod checksums;
 mod config;
-mod context;
-mod fill;
-mod filler;
-mod index;
+pub(crate) mod fetching;
 mod integrity;
 mod maintenance;
-mod objects;
-mod open;
-mod orders;
-mod origin;
-mod pagecache;
-mod partial;
-mod pattern_prefetch;
-pub mod peer_cache;
-mod prefetch;
-mod provenance;
-mod ranges;
-mod serve;
+mod prefetching;
+mod serving;
 mod state;
-mod store;
-mod uncached;
+mod storing;
 mod versions;
 
 use std::path::PathBuf;
@@ -63,10 +46,12 @@ use tokio::sync::{Semaphore, watch};
 
 use self::blocking::blocking;
 pub use self::config::{PARALLEL_FILES, PARALLEL_RANGES, PART_BYTES, RANGE_BYTES, Tier, Watermarks};
-use self::context::FetchContext;
-use self::peer_cache::{Peers, SharedRange};
+use self::fetching::context::FetchContext;
+use self::fetching::peer_cache::{Peers, SharedRange};
+use self::prefetching::{fill, pattern_prefetch, prefetch};
+use self::serving::{cached_files, objects, open, serve, uncached};
 use self::state::{ByBlocks, MaintenanceTask, Shared};
-use self::store::Store;
+use self::storing::store::{self, Store};
 use crate::cached_file::CachedFile;
 use crate::engine::{
     CacheRequest, DamageCounts, Engine, EngineError, Loaded, OpenFile, PrefetchProgress, PrefetchRequest,

@@ -14,11 +14,11 @@ use bytes::Bytes;
 use fluvial_base::cache::CacheVerification;
 
 use super::blocking::blocking;
-use super::checksums::{BLOCK_BYTES, Checksums, Hasher};
-use super::index::Object;
-use super::index::checks::Due;
 use super::state::{Shared, with_index};
-use super::store::now;
+use super::storing::checksums::{BLOCK_BYTES, Checksums, Hasher};
+use super::storing::index::Object;
+use super::storing::index::checks::Due;
+use super::storing::store::now;
 use crate::cached_file::{is_untouched, mark_verified};
 use crate::engine::{CheckedFile, EngineError};
 

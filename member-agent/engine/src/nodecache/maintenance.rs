@@ -10,9 +10,9 @@ use std::time::Duration;
 use fluvial_base::poison::Locked as _;
 
 use super::blocking::blocking;
-use super::index::Unfinished;
 use super::integrity;
 use super::state::Shared;
+use super::storing::index::Unfinished;
 use crate::engine::EngineError;
 
 /// The maintenance interval. A crash loses the parts fetched since the last run.
@@ -62,7 +62,7 @@ pub(super) async fn end(shared: &Shared) {
 /// Runs one round of maintenance: checkpoints partial files, saves access orders and evicts from full tiers.
 fn round(shared: &Shared) -> Result<(), EngineError> {
     checkpoint(shared)?;
-    super::pattern_prefetch::write(shared)?;
+    super::prefetching::pattern_prefetch::write(shared)?;
     shared.store.sweep()
 }
 

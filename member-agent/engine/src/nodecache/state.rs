@@ -12,11 +12,11 @@ use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinHandle;
 
 use super::blocking::blocking;
-use super::checksums::Checksums;
-use super::context::FetchContext;
-use super::orders::AccessOrders;
-use super::partial::Partials;
-use super::store::{self, Store};
+use super::fetching::context::FetchContext;
+use super::fetching::partial::Partials;
+use super::storing::checksums::Checksums;
+use super::storing::orders::AccessOrders;
+use super::storing::store::{self, Store};
 use crate::engine::EngineError;
 
 pub(super) struct Shared {

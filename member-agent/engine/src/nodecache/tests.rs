@@ -8,7 +8,7 @@ use std::path::Path;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
-use super::peer_cache::{FromPeer, SharedRange};
+use super::fetching::peer_cache::{FromPeer, SharedRange};
 use super::*;
 use crate::contract::{self, Bed};
 use crate::engine::{Contents, Fallback};

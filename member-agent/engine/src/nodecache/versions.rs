@@ -3,9 +3,10 @@
 use fluvial_base::cache::{CachePhase, CacheReport, NodeUsage};
 use fluvial_base::manifest::Root;
 
-use super::context::Sources;
+use super::fetching::context::Sources;
+use super::prefetching::pattern_prefetch;
 use super::state::Shared;
-use super::{pattern_prefetch, store};
+use super::storing::store;
 use crate::engine::{CacheRequest, EngineError, Fallback};
 
 /// Sets the versions that the cache holds for a dataset, and removes the files that none of them uses. Implements

@@ -12,13 +12,13 @@ use fluvial_stores::open::OpenMount;
 use fluvial_transfer::ranges::RangeChecker;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use super::config::PART_BYTES;
 use super::peer_cache::Peers;
-use super::store::Store;
 use crate::engine::{CacheRequest, EngineError};
+use crate::nodecache::config::PART_BYTES;
+use crate::nodecache::storing::store::Store;
 
 /// The sources from which a version's files are read.
-pub(super) struct Sources {
+pub(in crate::nodecache) struct Sources {
     pub dataset: DatasetKey,
     pub root: Root,
     aliases: Vec<Root>,
@@ -34,7 +34,7 @@ pub(super) struct Sources {
 
 impl Sources {
     /// Collects the sources and fallbacks of a request, each with its deepest mount first.
-    pub(super) fn of(request: &CacheRequest) -> Arc<Self> {
+    pub(in crate::nodecache) fn of(request: &CacheRequest) -> Arc<Self> {
         let new_sources = |mounts: &[OpenMount], may_change: bool, is_copy: bool, fallbacks: Vec<Arc<Self>>| {
             let dataset = request.dataset.clone();
             let root = request.root;
@@ -51,41 +51,41 @@ impl Sources {
     }
 
     /// The source that has a file, and the file's path there.
-    pub(super) fn find(&self, path: &RelativePath) -> Option<(&OpenMount, RelativePath)> {
+    pub(in crate::nodecache) fn find(&self, path: &RelativePath) -> Option<(&OpenMount, RelativePath)> {
         self.mounts.iter().find_map(|mount| Some((mount, path.strip_prefix(&mount.path)?)))
     }
 }
 
 /// The state that fetches need. Downloads hold it by a weak reference, so that an open file cannot start a fetch after
 /// the cache is dropped.
-pub(super) struct FetchContext {
-    pub(super) store: Arc<Store>,
-    pub(super) checker: RangeChecker,
+pub(in crate::nodecache) struct FetchContext {
+    pub(in crate::nodecache) store: Arc<Store>,
+    pub(in crate::nodecache) checker: RangeChecker,
     /// Limits the memory of source fetches, with one permit for each part. `parts` is the total number of permits.
-    pub(super) ranges: Arc<Semaphore>,
-    pub(super) parts: u32,
-    pub(super) peers: Option<Arc<dyn Peers>>,
+    pub(in crate::nodecache) ranges: Arc<Semaphore>,
+    pub(in crate::nodecache) parts: u32,
+    pub(in crate::nodecache) peers: Option<Arc<dyn Peers>>,
     /// Permits for peer fetches. They are separate so that slow peers cannot block source fetches.
-    pub(super) asked: Arc<Semaphore>,
+    pub(in crate::nodecache) asked: Arc<Semaphore>,
     /// The sources of the versions prepared since startup, by dataset uid, in order of preference.
-    pub(super) mounts: Mutex<HashMap<String, Vec<Arc<Sources>>>>,
+    pub(in crate::nodecache) mounts: Mutex<HashMap<String, Vec<Arc<Sources>>>>,
     /// Bytes fetched from sources and from peers.
-    pub(super) source_bytes: AtomicU64,
-    pub(super) peer_bytes: AtomicU64,
+    pub(in crate::nodecache) source_bytes: AtomicU64,
+    pub(in crate::nodecache) peer_bytes: AtomicU64,
 }
 
 impl FetchContext {
-    pub(super) fn mounts(&self) -> MutexGuard<'_, HashMap<String, Vec<Arc<Sources>>>> {
+    pub(in crate::nodecache) fn mounts(&self) -> MutexGuard<'_, HashMap<String, Vec<Arc<Sources>>>> {
         self.mounts.locked()
     }
 
     /// Whether the cluster has other nodes, which may request data from this cache.
-    pub(super) fn is_shared(&self) -> bool {
+    pub(in crate::nodecache) fn is_shared(&self) -> bool {
         self.peers.as_ref().is_some_and(|peers| peers.any())
     }
 
     /// The preferred sources of version `root` of a dataset. Fails if the dataset or that version is not prepared.
-    pub(super) fn mounts_of(&self, uid: &str, root: Root) -> Result<Arc<Sources>, EngineError> {
+    pub(in crate::nodecache) fn mounts_of(&self, uid: &str, root: Root) -> Result<Arc<Sources>, EngineError> {
         let mounts = self.mounts();
         let prepared = mounts.get(uid).ok_or_else(|| EngineError::NotPrepared { dataset: uid.to_owned() })?;
         prepared
@@ -96,13 +96,13 @@ impl FetchContext {
     }
 
     /// All sets of sources with which version `root` of a dataset was prepared, in order of preference.
-    pub(super) fn alternatives(&self, uid: &str, root: Root) -> Vec<Arc<Sources>> {
+    pub(in crate::nodecache) fn alternatives(&self, uid: &str, root: Root) -> Vec<Arc<Sources>> {
         self.mounts().get(uid).into_iter().flatten().filter(|sources| sources.root == root).cloned().collect()
     }
 
     /// Resolves a root hash that may be an alias to the root of the prepared version. An unknown hash is returned
     /// unchanged.
-    pub(super) fn resolve(&self, uid: &str, root: Root) -> Root {
+    pub(in crate::nodecache) fn resolve(&self, uid: &str, root: Root) -> Root {
         let mounts = self.mounts();
         let prepared = || mounts.get(uid).into_iter().flatten();
         let found = prepared()
@@ -113,7 +113,7 @@ impl FetchContext {
 
     /// Acquires memory permits for `bytes`. They are counted in parts, which allows many small files or a few large
     /// ranges at once.
-    pub(super) async fn acquire(&self, bytes: u64) -> Result<OwnedSemaphorePermit, EngineError> {
+    pub(in crate::nodecache) async fn acquire(&self, bytes: u64) -> Result<OwnedSemaphorePermit, EngineError> {
         let parts = u32::try_from(bytes.div_ceil(PART_BYTES)).unwrap_or(u32::MAX).clamp(1, self.parts);
         self.ranges.clone().acquire_many_owned(parts).await.map_err(|_| EngineError::Stopped { op: "read" })
     }

@@ -16,21 +16,21 @@ use fluvial_transfer::hashing::digest::read_digest;
 use fluvial_transfer::ranges::{Effort, FileToCheck, RangeChecker};
 use tokio::sync::OnceCell;
 
-use super::config::PART_BYTES;
 use super::context::{FetchContext, Sources};
-use super::index::{ListedFile, Missing};
 use super::peer_cache::SharedRange;
 use crate::engine::EngineError;
+use crate::nodecache::config::PART_BYTES;
+use crate::nodecache::storing::index::{ListedFile, Missing};
 
 /// The dataset version that a file belongs to.
 #[derive(Debug, Clone)]
-pub(super) struct DatasetVersion {
+pub(in crate::nodecache) struct DatasetVersion {
     pub uid: String,
     pub root: Root,
 }
 
 /// A file, and where it can be read.
-pub(super) struct Origin {
+pub(in crate::nodecache) struct Origin {
     pub dataset: String,
     key: DatasetKey,
     of: DatasetVersion,
@@ -106,7 +106,7 @@ impl Place {
 
 impl Origin {
     /// Finds a file's source and, if it has no digest, its version there.
-    pub(super) async fn find(
+    pub(in crate::nodecache) async fn find(
         context: &Arc<FetchContext>,
         dataset: &str,
         version: DatasetVersion,
@@ -199,7 +199,7 @@ impl Origin {
     }
 
     /// Builds the request with which a peer is asked for a range of this file. Returns `None` if its path is invalid.
-    pub(super) fn shared(&self, offset: u64, length: u64) -> Option<SharedRange> {
+    pub(in crate::nodecache) fn shared(&self, offset: u64, length: u64) -> Option<SharedRange> {
         Some(SharedRange {
             uid: self.of.uid.clone(),
             root: self.of.root,
@@ -212,12 +212,12 @@ impl Origin {
     }
 
     /// The version token, such as an `ETag`, that all reads must match. Set only for a file without a digest.
-    pub(super) fn tag(&self) -> Option<String> {
+    pub(in crate::nodecache) fn tag(&self) -> Option<String> {
         self.tag.as_ref().map(|tag| tag.0.clone())
     }
 
     /// The tag of the source version that the whole download came from, if that is known.
-    pub(super) fn proven_tag(&self) -> Option<String> {
+    pub(in crate::nodecache) fn proven_tag(&self) -> Option<String> {
         let deliveries = self.deliveries();
         let whole = deliveries.bytes_by_tag.iter().find(|(_, bytes)| **bytes >= self.file.bytes);
         self.tag().or_else(|| whole.map(|(tag, _)| tag.clone()))
@@ -227,7 +227,7 @@ impl Origin {
     ///
     /// If `blames_places` is set, the next download avoids the backends that delivered the data, unless that would
     /// leave none. Returns true if backends were blamed and another one is left to try.
-    pub(super) fn start_again(&self, blames_places: bool) -> bool {
+    pub(in crate::nodecache) fn start_again(&self, blames_places: bool) -> bool {
         let places = self.places();
         let mut deliveries = self.deliveries();
         let Deliveries { backends, mut avoided, .. } = std::mem::take(&mut *deliveries);
@@ -299,18 +299,18 @@ impl Origin {
     }
 
     /// Describes the file for the check of a range that is read at `place`. `None` if it has no digest.
-    pub(super) fn to_check<'a>(&'a self, place: &'a str, is_download: bool) -> Option<FileToCheck<'a>> {
+    pub(in crate::nodecache) fn to_check<'a>(&'a self, place: &'a str, is_download: bool) -> Option<FileToCheck<'a>> {
         let effort = Effort::of(self.reads_copy.load(Ordering::Relaxed), is_download);
         Some(FileToCheck { dataset: &self.key, digest: self.file.digest?, size: self.file.bytes, place, effort })
     }
 
     /// Reads exactly `length` bytes at `offset` for a download, which checks them before it serves them.
-    pub(super) async fn read(&self, offset: u64, length: u64) -> Result<Bytes, EngineError> {
+    pub(in crate::nodecache) async fn read(&self, offset: u64, length: u64) -> Result<Bytes, EngineError> {
         self.read_anywhere(offset, length, Check::Later).await
     }
 
     /// Like [`Self::read`], but passes over each location whose bytes do not match the hashes of the range.
-    pub(super) async fn read_checked(&self, offset: u64, length: u64) -> Result<Bytes, EngineError> {
+    pub(in crate::nodecache) async fn read_checked(&self, offset: u64, length: u64) -> Result<Bytes, EngineError> {
         self.read_anywhere(offset, length, Check::Now).await
     }
 
@@ -426,11 +426,11 @@ impl Origin {
         EngineError::Source { dataset: self.dataset.clone(), source: Box::new(error) }
     }
 
-    pub(super) fn differs(&self, why: &'static str) -> EngineError {
+    pub(in crate::nodecache) fn differs(&self, why: &'static str) -> EngineError {
         EngineError::SourceDiffers { dataset: self.dataset.clone(), path: self.file.path.clone(), why }
     }
 
-    pub(super) fn mismatch(&self) -> EngineError {
+    pub(in crate::nodecache) fn mismatch(&self) -> EngineError {
         EngineError::DigestMismatch { dataset: self.dataset.clone(), path: self.file.path.clone() }
     }
 }

@@ -4,8 +4,8 @@
 //! fetched once. A claim is released when its holder fails or is dropped. The task that fetches the last part verifies
 //! the file and turns it into an object.
 //!
-//! Synced parts are checkpointed in the index periodically ([`super::maintenance`]). Closing an incomplete file
-//! suspends its download, which can resume even after a restart.
+//! Synced parts are checkpointed in the index periodically ([`crate::nodecache::maintenance`]). Closing an incomplete
+//! file suspends its download, which can resume even after a restart.
 //!
 //! Invariant: a part is marked present only after its bytes, from the requested source version, have been written.
 
@@ -24,22 +24,22 @@ use fluvial_base::cache::range_end;
 use fluvial_base::poison::{IgnorePoison as _, Locked as _};
 use tokio::sync::{Notify, OwnedSemaphorePermit};
 
-use super::blocking::blocking;
-use super::checksums::Checksums;
-use super::config::{PARALLEL_RANGES, PART_BYTES, RANGE_BYTES};
 use super::context::FetchContext;
-use super::index::Unfinished;
 use super::origin::Origin;
 use super::peer_cache::{FromPeer, hashes_of};
-use super::provenance::Provenance;
-use super::store::reservation::Reservation;
-use super::store::{Lease, PartialBytes};
 use crate::cached_file::mark_verified;
 use crate::engine::EngineError;
+use crate::nodecache::blocking::blocking;
+use crate::nodecache::config::{PARALLEL_RANGES, PART_BYTES, RANGE_BYTES};
+use crate::nodecache::storing::checksums::Checksums;
+use crate::nodecache::storing::index::Unfinished;
+use crate::nodecache::storing::provenance::Provenance;
+use crate::nodecache::storing::store::reservation::Reservation;
+use crate::nodecache::storing::store::{Lease, PartialBytes};
 
 /// Why a range is fetched.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Purpose {
+pub(in crate::nodecache) enum Purpose {
     Range,
     /// A reader that checks the digest of the whole file.
     Download,
@@ -51,11 +51,11 @@ pub(super) enum Purpose {
 const RANGE_PARTS: usize = (RANGE_BYTES / PART_BYTES) as usize;
 
 /// A file being downloaded.
-pub(super) struct Partial {
+pub(in crate::nodecache) struct Partial {
     context: Weak<FetchContext>,
     /// The active downloads, which list this one until it completes or is suspended.
     partials: Arc<Partials>,
-    pub(super) origin: Origin,
+    pub(in crate::nodecache) origin: Origin,
     file: Arc<File>,
     reservation: Mutex<Option<Reservation>>,
     /// The file's tier, and its name in that tier.
@@ -114,7 +114,7 @@ enum Step {
 impl Partial {
     /// Creates a download into the sparse `file` of a reservation. `resumed` describes the parts that the file already
     /// has.
-    pub(super) fn new(
+    pub(in crate::nodecache) fn new(
         context: &Arc<FetchContext>,
         partials: &Arc<Partials>,
         origin: Origin,
@@ -158,42 +158,42 @@ impl Partial {
     }
 
     /// The sparse file.
-    pub(super) fn file(&self) -> Arc<File> {
+    pub(in crate::nodecache) fn file(&self) -> Arc<File> {
         self.file.clone()
     }
 
     /// The id of the object that the file becomes once it is complete.
-    pub(super) fn object(&self) -> &str {
+    pub(in crate::nodecache) fn object(&self) -> &str {
         &self.origin.file.object
     }
 
     /// The version token, such as an `ETag`, that all reads must match. Set only for a file without a digest.
-    pub(super) fn tag(&self) -> Option<String> {
+    pub(in crate::nodecache) fn tag(&self) -> Option<String> {
         self.origin.tag()
     }
 
-    pub(super) fn is_complete(&self) -> bool {
+    pub(in crate::nodecache) fn is_complete(&self) -> bool {
         self.parts().complete
     }
 
     /// Whether some part has neither arrived nor been requested.
-    pub(super) fn has_missing_parts(&self) -> bool {
+    pub(in crate::nodecache) fn has_missing_parts(&self) -> bool {
         self.parts().parts.contains(&Part::Missing)
     }
 
     /// How often the download has failed its verification and started again.
-    pub(super) fn mismatches(&self) -> u32 {
+    pub(in crate::nodecache) fn mismatches(&self) -> u32 {
         self.parts().mismatches
     }
 
     /// The hash that a part had when it arrived.
-    pub(super) fn hash_of(&self, part: usize) -> Option<blake3::Hash> {
+    pub(in crate::nodecache) fn hash_of(&self, part: usize) -> Option<blake3::Hash> {
         self.parts().from.hashes.get(part).copied().flatten()
     }
 
     /// Marks the parts of a corrupt byte range as missing, so that they are fetched again. Does nothing once all parts
     /// have arrived, because the whole file is then verified.
-    pub(super) fn mark_missing(&self, offset: u64, length: u64) {
+    pub(in crate::nodecache) fn mark_missing(&self, offset: u64, length: u64) {
         let to_index = |number: u64| usize::try_from(number).unwrap_or(usize::MAX);
         let mut parts = self.parts();
         if parts.left == 0 {
@@ -217,7 +217,11 @@ impl Partial {
     }
 
     /// Fills a range for a peer, fetching only from the source.
-    pub(super) async fn fill_from_source(self: &Arc<Self>, offset: u64, length: u64) -> Result<(), EngineError> {
+    pub(in crate::nodecache) async fn fill_from_source(
+        self: &Arc<Self>,
+        offset: u64,
+        length: u64,
+    ) -> Result<(), EngineError> {
         self.fill_range(offset, length, true).await
     }
 
@@ -226,12 +230,12 @@ impl Partial {
     }
 
     /// The key of the tier that holds the file.
-    pub(super) fn tier(&self) -> &str {
+    pub(in crate::nodecache) fn tier(&self) -> &str {
         &self.place.0
     }
 
     /// The bytes fetched so far, while the file is incomplete.
-    pub(super) fn present_bytes(&self) -> u64 {
+    pub(in crate::nodecache) fn present_bytes(&self) -> u64 {
         let parts = self.parts();
         if parts.complete { 0 } else { self.unfinished(&parts).present_bytes() }
     }
@@ -268,18 +272,26 @@ impl Partial {
     }
 
     /// Fetches the whole file, many ranges at a time.
-    pub(super) async fn fill_all(self: &Arc<Self>) -> Result<(), EngineError> {
+    pub(in crate::nodecache) async fn fill_all(self: &Arc<Self>) -> Result<(), EngineError> {
         self.fill_parallel(0, self.origin.file.bytes).await
     }
 
     /// Fetches the missing parts of a range from peers or the source, one request at a time.
-    pub(super) async fn prefetch_range(self: &Arc<Self>, offset: u64, length: u64) -> Result<(), EngineError> {
+    pub(in crate::nodecache) async fn prefetch_range(
+        self: &Arc<Self>,
+        offset: u64,
+        length: u64,
+    ) -> Result<(), EngineError> {
         self.fill_range(offset, length, false).await
     }
 
     /// Waits until a range is in the file, and fetches its missing parts with up to `PARALLEL_RANGES` concurrent
     /// requests.
-    pub(super) async fn fill_parallel(self: &Arc<Self>, offset: u64, length: u64) -> Result<(), EngineError> {
+    pub(in crate::nodecache) async fn fill_parallel(
+        self: &Arc<Self>,
+        offset: u64,
+        length: u64,
+    ) -> Result<(), EngineError> {
         let workers = usize::try_from(length.div_ceil(RANGE_BYTES)).unwrap_or(usize::MAX).clamp(1, PARALLEL_RANGES);
         futures::future::try_join_all((0..workers).map(|_| self.fill_range(offset, length, false))).await.map(drop)
     }
@@ -609,8 +621,8 @@ impl Drop for Partial {
 }
 
 /// The captured state of a download, which is written to the index once its tier has been synced.
-pub(super) struct PendingCheckpoint {
-    pub(super) file: Unfinished,
+pub(in crate::nodecache) struct PendingCheckpoint {
+    pub(in crate::nodecache) file: Unfinished,
     epoch: u32,
     partial: Arc<Partial>,
 }
@@ -618,13 +630,13 @@ pub(super) struct PendingCheckpoint {
 impl PendingCheckpoint {
     /// Whether the checkpoint is still valid. Also flags the download as checkpointed, so that a later invalidation
     /// deletes the row. Call this with the index locked.
-    pub(super) fn is_valid(&self) -> bool {
+    pub(in crate::nodecache) fn is_valid(&self) -> bool {
         self.partial.checkpointed.store(true, Ordering::Relaxed);
         self.partial.epoch.load(Ordering::Acquire) == self.epoch
     }
 
     /// Schedules a retry of a checkpoint that could not be written.
-    pub(super) fn retry_checkpoint(&self) {
+    pub(in crate::nodecache) fn retry_checkpoint(&self) {
         self.partial.parts().uncheckpointed = true;
     }
 }
@@ -634,7 +646,7 @@ const SUSPEND_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The active downloads.
 #[derive(Default)]
-pub(super) struct Partials {
+pub(in crate::nodecache) struct Partials {
     /// An entry lasts until its download completes or is suspended.
     by_object: Mutex<HashMap<String, Weak<Partial>>>,
     suspend_finished: Condvar,
@@ -646,7 +658,7 @@ impl Partials {
     }
 
     /// Returns an object's active download, or starts one with `create`. Returns `None` if `create` does.
-    pub(super) fn get_or<E>(
+    pub(in crate::nodecache) fn get_or<E>(
         &self,
         object: &str,
         create: impl FnOnce() -> Result<Option<Partial>, E>,
@@ -665,7 +677,7 @@ impl Partials {
     }
 
     /// Whether an object is being downloaded.
-    pub(super) fn has(&self, object: &str) -> bool {
+    pub(in crate::nodecache) fn has(&self, object: &str) -> bool {
         self.by_object().get(object).is_some_and(|partial| partial.strong_count() > 0)
     }
 
@@ -684,12 +696,12 @@ impl Partials {
     }
 
     /// Captures a checkpoint of each active download that has new parts.
-    pub(super) fn pending_checkpoints(&self) -> Vec<PendingCheckpoint> {
+    pub(in crate::nodecache) fn pending_checkpoints(&self) -> Vec<PendingCheckpoint> {
         self.all().iter().filter_map(Partial::pending_checkpoints).collect()
     }
 
     /// The object, tier and fetched bytes of each download.
-    pub(super) fn present_bytes(&self) -> Vec<PartialBytes> {
+    pub(in crate::nodecache) fn present_bytes(&self) -> Vec<PartialBytes> {
         let to_partial_bytes = |partial: &Arc<Partial>| PartialBytes {
             object: partial.object().to_owned(),
             tier: partial.place.0.clone(),

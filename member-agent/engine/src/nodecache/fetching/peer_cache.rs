@@ -12,7 +12,7 @@ use bytes::Bytes;
 use fluvial_base::manifest::{Digest, RelativePath, Root};
 use fluvial_macros::dyn_async;
 
-use super::config::PART_BYTES;
+use crate::nodecache::config::PART_BYTES;
 
 /// A byte range of a file, as one node requests it from another.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -57,6 +57,6 @@ pub trait Peers: Send + Sync + 'static {
 }
 
 /// The hashes of the parts in `data`, which must start at a part boundary.
-pub(super) fn hashes_of(data: &[u8]) -> impl Iterator<Item = blake3::Hash> + '_ {
+pub(in crate::nodecache) fn hashes_of(data: &[u8]) -> impl Iterator<Item = blake3::Hash> + '_ {
     data.chunks(usize::try_from(PART_BYTES).unwrap_or(usize::MAX)).map(blake3::hash)
 }

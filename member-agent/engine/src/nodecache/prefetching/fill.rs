@@ -9,15 +9,15 @@ use fluvial_stores::open::OpenMount;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
-use super::blocking::blocking;
-use super::config::PARALLEL_FILES;
-use super::context::Sources;
-use super::index::{ListedFile, Missing};
-use super::origin::{DatasetVersion, Origin};
-use super::partial::Partial;
-use super::state::{Shared, with_index};
-use super::store::reservation::Reservation;
 use crate::engine::{CacheRequest, EngineError, Loaded};
+use crate::nodecache::blocking::blocking;
+use crate::nodecache::config::PARALLEL_FILES;
+use crate::nodecache::fetching::context::Sources;
+use crate::nodecache::fetching::origin::{DatasetVersion, Origin};
+use crate::nodecache::fetching::partial::Partial;
+use crate::nodecache::state::{Shared, with_index};
+use crate::nodecache::storing::index::{ListedFile, Missing};
+use crate::nodecache::storing::store::reservation::Reservation;
 
 /// How many missing files are read from the index at a time: enough to keep all fetches busy, at about 100 KiB of
 /// names.
@@ -32,7 +32,7 @@ enum Fetched {
 }
 
 /// Fetches the requested files that are not cached, several at a time.
-pub(super) async fn load(shared: &Arc<Shared>, request: &CacheRequest) -> Result<Loaded, EngineError> {
+pub(in crate::nodecache) async fn load(shared: &Arc<Shared>, request: &CacheRequest) -> Result<Loaded, EngineError> {
     let uid = request.dataset.uid.clone();
     let dataset = request.dataset.name.clone();
     let sources = Sources::of(request);
@@ -136,7 +136,7 @@ impl Progress {
     }
 }
 
-pub(super) fn no_space_message(files: usize, bytes: u64, first: &str) -> String {
+pub(in crate::nodecache) fn no_space_message(files: usize, bytes: u64, first: &str) -> String {
     match files {
         1 => format!("no room in the cache for {first:?}, which has {bytes} bytes"),
         _ => format!("no room in the cache for {files} files with {bytes} bytes in all, starting with {first:?}"),
@@ -207,7 +207,7 @@ impl Fetch {
 }
 
 /// How to read a file after a cache miss.
-pub(super) enum Download {
+pub(in crate::nodecache) enum Download {
     /// The file has been completed in the meantime, in the named tier.
     Complete(String),
     /// The file is being downloaded.
@@ -218,7 +218,7 @@ pub(super) enum Download {
 
 /// Starts a file's download, resumes a suspended one, or joins one in progress. The result also says if the file is
 /// already complete, or does not fit.
-pub(super) async fn begin(
+pub(in crate::nodecache) async fn begin(
     shared: &Arc<Shared>,
     dataset: &str,
     of: DatasetVersion,

@@ -24,7 +24,7 @@ const PIECE: usize = 1 << 20;
 
 /// One load's page cache budget; clones share it.
 #[derive(Clone)]
-pub(super) struct Budget(Arc<Shared>);
+pub(in crate::nodecache) struct Budget(Arc<Shared>);
 
 struct Shared {
     room: u64,
@@ -39,7 +39,7 @@ struct State {
 
 impl Budget {
     /// A budget of half the memory that is available now to the machine or to this process's cgroup, whichever is less.
-    pub(super) fn of_this_machine() -> Self {
+    pub(in crate::nodecache) fn of_this_machine() -> Self {
         let text = |file: &Path| fs::read_to_string(file).ok();
         let machine =
             text(Path::new("/proc/meminfo")).and_then(|text| meminfo_bytes(&text, "MemAvailable:")).unwrap_or(0);
@@ -47,13 +47,13 @@ impl Budget {
         Self::new(machine.min(group.unwrap_or(u64::MAX)) / SHARE)
     }
 
-    pub(super) fn new(room: u64) -> Self {
+    pub(in crate::nodecache) fn new(room: u64) -> Self {
         let state = Mutex::new(State { left: room, reading: 0 });
         Self(Arc::new(Shared { room, state, released: Condvar::new() }))
     }
 
     /// The total budget, in bytes.
-    pub(super) fn budget(&self) -> u64 {
+    pub(in crate::nodecache) fn budget(&self) -> u64 {
         self.0.room
     }
 
@@ -81,7 +81,7 @@ impl Drop for Permit<'_> {
 
 /// Reads a file into the page cache and returns the bytes cached. A file that does not fit entirely is skipped, because
 /// its reader would still have to wait for the disk. Blocks on disk I/O.
-pub(super) fn prefetch(file: &File, bytes: u64, budget: &Budget) -> io::Result<u64> {
+pub(in crate::nodecache) fn prefetch(file: &File, bytes: u64, budget: &Budget) -> io::Result<u64> {
     let Some(_permit) = budget.take(bytes) else { return Ok(0) };
     // Ask for a larger readahead window; failure is harmless.
     let _ = posix_fadvise(file, 0, 0, PosixFadviseAdvice::POSIX_FADV_SEQUENTIAL);

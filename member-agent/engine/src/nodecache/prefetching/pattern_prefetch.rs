@@ -10,23 +10,23 @@ use std::sync::atomic::Ordering;
 use fluvial_base::manifest::{RelativePath, Root};
 use futures::StreamExt as _;
 
-use super::access_order::{Access, AccessOrder};
-use super::config::PART_BYTES;
 use super::fill::{Download, begin};
-use super::index::Openable;
-use super::origin::DatasetVersion;
-use super::state::{Shared, with_index};
 use crate::engine::EngineError;
+use crate::nodecache::config::PART_BYTES;
+use crate::nodecache::fetching::origin::DatasetVersion;
+use crate::nodecache::state::{Shared, with_index};
+use crate::nodecache::storing::access_order::{Access, AccessOrder};
+use crate::nodecache::storing::index::Openable;
 
 /// How many files are prefetched ahead of the one that is opened.
 const WINDOW: usize = 32;
 /// How many files are prefetched concurrently.
 const CONCURRENT_FILES: usize = 8;
 /// The maximum number of parts that all access-pattern prefetches together may have in flight.
-pub(super) const PARTS: u32 = 16;
+pub(in crate::nodecache) const PARTS: u32 = 16;
 
 /// Saves to the index each dataset's access order that has changed since it was last saved.
-pub(super) fn write(shared: &Shared) -> Result<(), EngineError> {
+pub(in crate::nodecache) fn write(shared: &Shared) -> Result<(), EngineError> {
     let serialize_if_changed = |(uid, order): (&String, &mut AccessOrder)| Some((uid.clone(), order.write()?));
     let changed: Vec<(String, String)> = shared.orders.all().iter_mut().filter_map(serialize_if_changed).collect();
     for (uid, text) in changed {
@@ -36,13 +36,13 @@ pub(super) fn write(shared: &Shared) -> Result<(), EngineError> {
 }
 
 /// Drops a removed dataset's order from memory; unsaved changes are lost.
-pub(super) fn forget(shared: &Shared, uid: &str) {
+pub(in crate::nodecache) fn forget(shared: &Shared, uid: &str) {
     shared.orders.all().remove(uid);
 }
 
 /// Counts an open as a cache hit or, if `missing`, as a miss. Then prefetches the files that followed this one in the
 /// dataset's recorded access order.
-pub(super) fn opened(shared: &Arc<Shared>, uid: &str, root: Root, path: &str, missing: bool) {
+pub(in crate::nodecache) fn opened(shared: &Arc<Shared>, uid: &str, root: Root, path: &str, missing: bool) {
     let counter = if missing { &shared.misses } else { &shared.hits };
     counter.fetch_add(1, Ordering::Relaxed);
     let next = shared.orders.all().get_mut(uid).map(|order| order.opened(path, missing, WINDOW)).unwrap_or_default();
@@ -50,7 +50,7 @@ pub(super) fn opened(shared: &Arc<Shared>, uid: &str, root: Root, path: &str, mi
 }
 
 /// Prefetches, in the background, the remaining files of a dataset's recorded access order.
-pub(super) fn everything(shared: &Arc<Shared>, uid: &str, root: Root) {
+pub(in crate::nodecache) fn everything(shared: &Arc<Shared>, uid: &str, root: Root) {
     let all = shared.orders.all().get_mut(uid).map(AccessOrder::everything).unwrap_or_default();
     fetch(shared, uid, root, all);
 }

@@ -11,18 +11,18 @@ use fluvial_base::poison::Locked as _;
 use futures::stream::{FuturesUnordered, StreamExt as _};
 use tokio::sync::watch;
 
-use super::blocking::blocking;
-use super::config::PARALLEL_FILES;
-use super::context::Sources;
 use super::fill::{Download, begin};
-use super::index::{Missing, Object, Prepared};
-use super::origin::DatasetVersion;
 use super::pagecache::{self, Budget};
-use super::partial::Partial;
 use super::pattern_prefetch;
-use super::ranges::PathRanges;
-use super::state::{Shared, with_index};
 use crate::engine::{EngineError, PrefetchProgress, PrefetchRequest};
+use crate::nodecache::blocking::blocking;
+use crate::nodecache::config::PARALLEL_FILES;
+use crate::nodecache::fetching::context::Sources;
+use crate::nodecache::fetching::origin::DatasetVersion;
+use crate::nodecache::fetching::partial::Partial;
+use crate::nodecache::state::{Shared, with_index};
+use crate::nodecache::storing::index::{Missing, Object, Prepared};
+use crate::nodecache::storing::ranges::PathRanges;
 
 /// The number of files read from the index at a time.
 const BATCH: u32 = 256;
@@ -73,7 +73,7 @@ enum Ended {
 }
 
 /// Loads the requested files into the cache, several at a time, and sends `progress` reports meanwhile.
-pub(super) async fn prefetch(
+pub(in crate::nodecache) async fn prefetch(
     shared: &Arc<Shared>,
     request: &PrefetchRequest,
     progress: &watch::Sender<PrefetchProgress>,

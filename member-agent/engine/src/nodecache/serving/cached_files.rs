@@ -7,17 +7,17 @@ use std::path::Path;
 
 use fluvial_base::manifest::{RelativePath, Root};
 
-use super::ranges::PathRanges;
-use super::store::{self, Store};
 use crate::cached_file::CachedFile;
 use crate::engine::EngineError;
+use crate::nodecache::storing::ranges::PathRanges;
+use crate::nodecache::storing::store::{self, Store};
 
 /// The number of files listed at a time. The index is unlocked between pages, so that readers are not blocked.
 const PAGE: u32 = 1024;
 
 /// Writes the path, size and location of each of a version's cached files to an unnamed file, for
 /// [`crate::Engine::locations`]. Also marks them as just opened, which delays their eviction.
-pub(super) fn write(store: &Store, uid: &str, root: Root) -> Result<File, EngineError> {
+pub(in crate::nodecache) fn write(store: &Store, uid: &str, root: Root) -> Result<File, EngineError> {
     let directory = store.index_directory();
     let io_error = |source: io::Error| EngineError::Io {
         op: "list cached files in",
@@ -50,7 +50,7 @@ pub(super) fn write(store: &Store, uid: &str, root: Root) -> Result<File, Engine
 
 /// Returns the location of each path whose file is fully cached, for [`crate::Engine::locate`]. If `marks_opened` is
 /// set, also updates the files' last open times.
-pub(super) fn find(
+pub(in crate::nodecache) fn find(
     store: &Store,
     uid: &str,
     root: Root,

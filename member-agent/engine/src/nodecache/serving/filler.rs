@@ -9,12 +9,12 @@ use std::sync::{Arc, OnceLock};
 
 use fluvial_macros::dyn_async;
 
-use super::orders::AccessOrders;
-use super::partial::{Partial, Purpose};
 use crate::engine::{EngineError, Filling};
+use crate::nodecache::fetching::partial::{Partial, Purpose};
+use crate::nodecache::storing::orders::AccessOrders;
 
-pub(super) struct Filler {
-    pub(super) partial: Arc<Partial>,
+pub(in crate::nodecache) struct Filler {
+    pub(in crate::nodecache) partial: Arc<Partial>,
     /// The uid of the dataset in which the file was opened.
     uid: String,
     /// The access orders, which record this reader's reads.
@@ -24,7 +24,7 @@ pub(super) struct Filler {
 }
 
 impl Filler {
-    pub(super) fn new(partial: Arc<Partial>, uid: &str, orders: Arc<AccessOrders>) -> Self {
+    pub(in crate::nodecache) fn new(partial: Arc<Partial>, uid: &str, orders: Arc<AccessOrders>) -> Self {
         Self { partial, uid: uid.to_owned(), orders, served_after: OnceLock::new() }
     }
 

@@ -12,15 +12,15 @@ use std::sync::Arc;
 use fluvial_base::manifest::RelativePath;
 use md5::{Digest as _, Md5};
 
-use super::blocking::blocking;
-use super::config::PART_BYTES;
 use super::open::{OpenedObject, open_as, open_complete};
-use super::state::Shared;
 use crate::engine::{Contents, EngineError, OpenFile};
+use crate::nodecache::blocking::blocking;
+use crate::nodecache::config::PART_BYTES;
+use crate::nodecache::state::Shared;
 
 /// Opens a file of a dataset's main version if it has the contents of the bucket's object with this size and tag.
 /// Implements [`crate::Engine::open_object`].
-pub(super) async fn open(
+pub(in crate::nodecache) async fn open(
     shared: &Arc<Shared>,
     uid: &str,
     path: &RelativePath,

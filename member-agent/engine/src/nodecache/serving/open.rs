@@ -4,19 +4,19 @@ use std::sync::Arc;
 
 use fluvial_base::manifest::{RelativePath, Root};
 
-use super::blocking::blocking;
-use super::fill::{Download, begin};
 use super::filler::Filler;
-use super::index::{Missing, Object};
-use super::integrity::OpenObject;
-use super::origin::DatasetVersion;
-use super::pattern_prefetch;
-use super::state::Shared;
 use super::uncached::Direct;
 use crate::engine::{Contents, EngineError, OpenFile};
+use crate::nodecache::blocking::blocking;
+use crate::nodecache::fetching::origin::DatasetVersion;
+use crate::nodecache::integrity::OpenObject;
+use crate::nodecache::prefetching::fill::{Download, begin};
+use crate::nodecache::prefetching::pattern_prefetch;
+use crate::nodecache::state::Shared;
+use crate::nodecache::storing::index::{Missing, Object};
 
 /// An open file, with what identifies its contents.
-pub(super) struct OpenedObject {
+pub(in crate::nodecache) struct OpenedObject {
     /// The id of the file's object in the cache.
     pub object: String,
     /// The file's version token at the source, such as an `ETag`. Set only while a file without a digest is read from
@@ -26,7 +26,7 @@ pub(super) struct OpenedObject {
 }
 
 /// Opens a file for a reader, and prefetches the files that follow it in the dataset's access order.
-pub(super) async fn open(
+pub(in crate::nodecache) async fn open(
     shared: &Arc<Shared>,
     uid: &str,
     root: Root,
@@ -37,7 +37,7 @@ pub(super) async fn open(
 }
 
 /// Opens a file to serve it to another node. The open is not recorded in the access order.
-pub(super) async fn open_for_peer(
+pub(in crate::nodecache) async fn open_for_peer(
     shared: &Arc<Shared>,
     uid: &str,
     root: Root,
@@ -49,7 +49,7 @@ pub(super) async fn open_for_peer(
 
 /// Opens a file, and starts its download if it is not cached. `is_reader` is false for a peer's request, which neither
 /// triggers prefetching nor counts as a hit or miss.
-pub(super) async fn open_as(
+pub(in crate::nodecache) async fn open_as(
     shared: &Arc<Shared>,
     uid: &str,
     root: Root,
@@ -105,7 +105,7 @@ pub(super) async fn open_as(
 }
 
 /// Opens a file if it is complete.
-pub(super) async fn open_complete(
+pub(in crate::nodecache) async fn open_complete(
     shared: &Arc<Shared>,
     uid: &str,
     root: Root,
@@ -119,7 +119,7 @@ pub(super) async fn open_complete(
 }
 
 /// Prefetches a file, unless it does not fit.
-pub(super) async fn prefetch_file(
+pub(in crate::nodecache) async fn prefetch_file(
     shared: &Arc<Shared>,
     uid: &str,
     root: Root,

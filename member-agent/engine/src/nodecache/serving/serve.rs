@@ -8,13 +8,13 @@ use std::sync::Arc;
 use bytes::Bytes;
 use fluvial_base::manifest::RelativePath;
 
-use super::blocking::blocking;
-use super::config::{PART_BYTES, RANGE_BYTES};
 use super::open::{OpenedObject, open_for_peer};
-use super::partial::Purpose;
-use super::peer_cache::{SharedRange, hashes_of};
-use super::state::Shared;
 use crate::engine::{Contents, EngineError, OpenFile};
+use crate::nodecache::blocking::blocking;
+use crate::nodecache::config::{PART_BYTES, RANGE_BYTES};
+use crate::nodecache::fetching::partial::Purpose;
+use crate::nodecache::fetching::peer_cache::{SharedRange, hashes_of};
+use crate::nodecache::state::Shared;
 
 /// The error for corrupt cached data, which makes the peer fall back to the source.
 fn damaged(path: &RelativePath) -> EngineError {
@@ -24,7 +24,7 @@ fn damaged(path: &RelativePath) -> EngineError {
 
 /// Reads a range for another node, and checks cached data against its hashes. Missing parts are fetched from the source
 /// only. Fails if the nodes have different source versions of the file.
-pub(super) async fn serve(shared: &Arc<Shared>, request: SharedRange) -> Result<Bytes, EngineError> {
+pub(in crate::nodecache) async fn serve(shared: &Arc<Shared>, request: SharedRange) -> Result<Bytes, EngineError> {
     let SharedRange { uid, root, path, tag, offset, length, .. } = request;
     // A request must start on a part boundary, and is limited to one range to bound memory.
     if length > RANGE_BYTES || !offset.is_multiple_of(PART_BYTES) {

@@ -2,8 +2,9 @@
 //!
 //! A sequential reader is served from in-memory pieces of [`PIECE`] bytes: the current ones and the next
 //! [`READAHEAD_DEPTH`]. A piece is dropped once fully read, or when the file has [`PIECES`] of them (32 MiB).
-//! [`super::InFlight`] limits the total. A read goes directly to the source if no buffer is free, after a seek, or if
-//! its piece was already dropped. Between seeks no piece is fetched twice, however the kernel orders its reads.
+//! [`crate::nodecache::InFlight`] limits the total. A read goes directly to the source if no buffer is free, after a
+//! seek, or if its piece was already dropped. Between seeks no piece is fetched twice, however the kernel orders its
+//! reads.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -13,12 +14,12 @@ use fluvial_base::poison::Locked as _;
 use fluvial_macros::dyn_async;
 use tokio::sync::{OnceCell, OwnedSemaphorePermit, Semaphore};
 
-use super::origin::Origin;
-use super::state::Shared;
 use crate::engine::{EngineError, UncachedFile};
+use crate::nodecache::fetching::origin::Origin;
+use crate::nodecache::state::Shared;
 
 /// The size of one readahead buffer.
-pub(super) const PIECE: u64 = 4 << 20;
+pub(in crate::nodecache) const PIECE: u64 = 4 << 20;
 /// The number of pieces to read ahead.
 const READAHEAD_DEPTH: u64 = 3;
 /// The maximum number of pieces per file.
@@ -29,7 +30,7 @@ const MAX_SEQUENTIAL_GAP: u64 = 64 << 20;
 const READS_BEFORE_READAHEAD: u64 = 2;
 
 /// A file that is read without caching.
-pub(super) struct Direct {
+pub(in crate::nodecache) struct Direct {
     inner: Arc<Inner>,
     window: Mutex<Window>,
     expected: AtomicU64,
@@ -79,7 +80,7 @@ impl Inner {
 }
 
 impl Direct {
-    pub(super) fn new(shared: Arc<Shared>, origin: Box<Origin>) -> Self {
+    pub(in crate::nodecache) fn new(shared: Arc<Shared>, origin: Box<Origin>) -> Self {
         let inner = Arc::new(Inner { shared, origin });
         Self { inner, window: Mutex::default(), expected: AtomicU64::new(0), sequential_reads: AtomicU64::new(0) }
     }

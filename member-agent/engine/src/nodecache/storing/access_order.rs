@@ -6,7 +6,7 @@
 
 use std::collections::HashMap;
 
-use super::config::PART_BYTES;
+use crate::nodecache::config::PART_BYTES;
 
 /// The maximum number of files per order.
 const MAX_FILES: usize = 8192;
@@ -16,14 +16,14 @@ const MAX_RANGES: usize = 16;
 /// A file and the parts of it that were read, as half-open ranges of part numbers in the order of their first read. An
 /// empty list of ranges means the whole file.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Access {
+pub(in crate::nodecache) struct Access {
     pub path: String,
     pub ranges: Vec<(u32, u32)>,
 }
 
 /// The order in which one dataset's files were first read.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct AccessOrder {
+pub(in crate::nodecache) struct AccessOrder {
     accesses: Vec<Access>,
     by_path: HashMap<String, usize>,
     /// The position in `accesses` up to which files have been handed out for prefetching or passed by the reader.
@@ -33,7 +33,7 @@ pub(super) struct AccessOrder {
 
 impl AccessOrder {
     /// Parses a stored order. Returns an empty order if the text is invalid.
-    pub(super) fn read(text: &str) -> Self {
+    pub(in crate::nodecache) fn read(text: &str) -> Self {
         let entries: Vec<(String, Vec<(u32, u32)>)> = serde_json::from_str(text).unwrap_or_default();
         let mut order = Self::default();
         for (path, ranges) in entries.into_iter().take(MAX_FILES) {
@@ -44,7 +44,7 @@ impl AccessOrder {
     }
 
     /// Serializes the order, if it has changed since the previous call.
-    pub(super) fn write(&mut self) -> Option<String> {
+    pub(in crate::nodecache) fn write(&mut self) -> Option<String> {
         if !std::mem::take(&mut self.changed) {
             return None;
         }
@@ -53,7 +53,7 @@ impl AccessOrder {
     }
 
     /// Adapts the order to a new version: drops the files for whose path `stayed` returns false.
-    pub(super) fn keep(&mut self, stayed: impl Fn(&str) -> bool) {
+    pub(in crate::nodecache) fn keep(&mut self, stayed: impl Fn(&str) -> bool) {
         let before = self.accesses.len();
         self.accesses.retain(|access| stayed(&access.path));
         if self.accesses.len() < before {
@@ -64,7 +64,7 @@ impl AccessOrder {
     }
 
     /// Adds a missed byte range to the order, rounded to whole parts. `size` is the size of the file.
-    pub(super) fn record_miss(&mut self, path: &str, offset: u64, length: u64, size: u64) {
+    pub(in crate::nodecache) fn record_miss(&mut self, path: &str, offset: u64, length: u64, size: u64) {
         let to_part_number = |number: u64| u32::try_from(number).unwrap_or(u32::MAX);
         let first_part = to_part_number(offset / PART_BYTES);
         let end_part = to_part_number((offset + length).min(size).div_ceil(PART_BYTES));
@@ -105,7 +105,7 @@ impl AccessOrder {
     ///
     /// `missing` says that the open was a cache miss. If the reader had already come past that file, the cache must
     /// have been emptied since, so prefetching starts again from there.
-    pub(super) fn opened(&mut self, path: &str, missing: bool, window: usize) -> Vec<Access> {
+    pub(in crate::nodecache) fn opened(&mut self, path: &str, missing: bool, window: usize) -> Vec<Access> {
         let Some(at) = self.by_path.get(path).copied() else { return Vec::new() };
         if missing && at < self.reached {
             self.reached = at + 1;
@@ -114,7 +114,7 @@ impl AccessOrder {
     }
 
     /// Returns all files that have not been returned for prefetching yet, for a load of the whole dataset.
-    pub(super) fn everything(&mut self) -> Vec<Access> {
+    pub(in crate::nodecache) fn everything(&mut self) -> Vec<Access> {
         self.up_to(0, usize::MAX)
     }
 

@@ -8,11 +8,11 @@ use fluvial_base::manifest::Digest;
 
 /// The size of the blocks that each have a checksum. A checked read is rounded to whole blocks. The checksums take 64
 /// KiB for each GiB of data.
-pub(super) const BLOCK_BYTES: u64 = 64 << 10;
+pub(in crate::nodecache) const BLOCK_BYTES: u64 = 64 << 10;
 const BUFFER_BYTES: u64 = 1 << 20;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Checksums {
+pub(in crate::nodecache) struct Checksums {
     pub digest: Digest,
     /// The CRC-32C of each block. Empty for a file of one block, which is checked by its digest, and for a file that an
     /// earlier release has cached.
@@ -45,7 +45,7 @@ impl Checksums {
 
 /// Computes the checksums of a file in one pass, which may take several steps.
 #[derive(Default)]
-pub(super) struct Hasher {
+pub(in crate::nodecache) struct Hasher {
     whole: blake3::Hasher,
     blocks: Vec<u32>,
 }

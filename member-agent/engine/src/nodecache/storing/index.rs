@@ -21,11 +21,11 @@ use fluvial_transfer::records::database::Durability;
 use rusqlite::{Connection, OptionalExtension, params};
 
 use super::checksums::Checksums;
-use super::config::PART_BYTES;
 use crate::engine::EngineError;
+use crate::nodecache::config::PART_BYTES;
 
 mod additions;
-pub(super) mod checks;
+pub(in crate::nodecache) mod checks;
 mod eviction;
 mod orders;
 mod subtree;
@@ -57,7 +57,7 @@ CREATE TEMP TABLE listed(
 ";
 
 /// The connection to the index database.
-pub(super) struct Index {
+pub(in crate::nodecache) struct Index {
     connection: CheckedDatabase,
     memo: RefCell<Memo>,
 }
@@ -75,7 +75,7 @@ struct Memo {
 }
 
 /// A prepared version.
-pub(super) struct Prepared {
+pub(in crate::nodecache) struct Prepared {
     /// The version's key, which is the value of the column `uid` in its rows.
     pub key: String,
     /// The dataset's name.
@@ -84,7 +84,7 @@ pub(super) struct Prepared {
 
 /// A complete file of the cache.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Object {
+pub(in crate::nodecache) struct Object {
     pub id: String,
     pub tier: String,
     pub bytes: u64,
@@ -92,7 +92,7 @@ pub(super) struct Object {
 
 /// A requested file that is not cached.
 #[derive(Debug, Clone)]
-pub(super) struct Missing {
+pub(in crate::nodecache) struct Missing {
     pub path: String,
     pub object: String,
     pub bytes: u64,
@@ -104,7 +104,7 @@ pub(super) struct Missing {
 
 /// A file as the source lists it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct ListedFile {
+pub(in crate::nodecache) struct ListedFile {
     pub path: String,
     pub bytes: u64,
     pub mtime_ns: i64,
@@ -113,7 +113,7 @@ pub(super) struct ListedFile {
 
 /// What the index knows about a path that is being opened.
 #[derive(Debug, Clone)]
-pub(super) struct Openable {
+pub(in crate::nodecache) struct Openable {
     pub dataset: String,
     /// The file, if it is in the version, with its tier and last open time if it is cached.
     pub file: Option<(Missing, Option<(String, i64)>)>,
@@ -121,7 +121,7 @@ pub(super) struct Openable {
 
 /// The file and byte counts of one dataset.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct DatasetTotals {
+pub(in crate::nodecache) struct DatasetTotals {
     pub root: String,
     pub on_demand: bool,
     pub cached_bytes: u64,
@@ -135,7 +135,7 @@ pub(super) struct DatasetTotals {
 
 /// The checkpoint of a partially downloaded file.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Unfinished {
+pub(in crate::nodecache) struct Unfinished {
     /// The id of the object that the file becomes once it is complete.
     pub object: String,
     pub tier: String,
@@ -152,12 +152,12 @@ pub(super) struct Unfinished {
 
 impl Unfinished {
     /// Whether a part is present.
-    pub(super) fn has(&self, part: usize) -> bool {
+    pub(in crate::nodecache) fn has(&self, part: usize) -> bool {
         self.parts.get(part / 8).is_some_and(|bits| bits & (1 << (part % 8)) != 0)
     }
 
     /// The bytes fetched so far.
-    pub(super) fn present_bytes(&self) -> u64 {
+    pub(in crate::nodecache) fn present_bytes(&self) -> u64 {
         let parts = self.bytes.div_ceil(PART_BYTES);
         let present = (0..parts).filter(|part| self.has(usize::try_from(*part).unwrap_or(usize::MAX)));
         present.map(|part| PART_BYTES.min(self.bytes - part * PART_BYTES)).sum()
@@ -181,7 +181,7 @@ fn stored(number: u64) -> i64 {
 
 impl Index {
     /// Opens or creates the index. An index with another schema version is emptied.
-    pub(super) fn open(file: &Path) -> Result<Self, EngineError> {
+    pub(in crate::nodecache) fn open(file: &Path) -> Result<Self, EngineError> {
         let open = || {
             let connection = CheckedDatabase::open_or_reset(file, Durability::Later, "files are cached again")?;
             let version: i64 = connection.pragma_query_value(None, "user_version", |row| row.get(0))?;
@@ -198,7 +198,7 @@ impl Index {
         Ok(Self { connection: open().map_err(failed("open"))?, memo: RefCell::default() })
     }
 
-    pub(super) fn objects(&self) -> Result<Vec<Object>, EngineError> {
+    pub(in crate::nodecache) fn objects(&self) -> Result<Vec<Object>, EngineError> {
         self.rows("list objects", "SELECT id, tier, bytes FROM objects")
     }
 
@@ -212,7 +212,7 @@ impl Index {
     }
 
     /// Durably deletes the rows of objects whose files are gone or about to be removed.
-    pub(super) fn forget(&mut self, objects: &[Object]) -> Result<(), EngineError> {
+    pub(in crate::nodecache) fn forget(&mut self, objects: &[Object]) -> Result<(), EngineError> {
         let forget = |connection: &mut Connection| {
             let transaction = connection.transaction()?;
             {
@@ -248,14 +248,14 @@ impl Index {
     }
 
     /// The tier that holds an object.
-    pub(super) fn tier_of(&self, id: &str) -> Result<Option<String>, EngineError> {
+    pub(in crate::nodecache) fn tier_of(&self, id: &str) -> Result<Option<String>, EngineError> {
         let found = self.connection.query_row("SELECT tier FROM objects WHERE id = ?1", [id], |row| row.get(0));
         found.optional().map_err(failed("look up object"))
     }
 
     /// Records a complete file with its checksums and source tag. Returns false, and records nothing, if no dataset
     /// uses the object or it is already recorded.
-    pub(super) fn add(
+    pub(in crate::nodecache) fn add(
         &self,
         object: &Object,
         checksums: &Checksums,
@@ -277,7 +277,7 @@ impl Index {
 
     /// Looks up a path of a prepared version: its object, and its tier and last open time if it is cached. Also returns
     /// the dataset's name.
-    pub(super) fn openable(&self, uid: &str, root: Root, path: &str) -> Result<Openable, EngineError> {
+    pub(in crate::nodecache) fn openable(&self, uid: &str, root: Root, path: &str) -> Result<Openable, EngineError> {
         let Prepared { key, dataset } = self.prepared(uid, root, path)?;
         let read = || {
             let file = self
@@ -301,7 +301,7 @@ impl Index {
     }
 
     /// The objects whose files have not been synced to disk yet, with their digests.
-    pub(super) fn unsynced(&self) -> Result<Vec<(Object, Digest)>, EngineError> {
+    pub(in crate::nodecache) fn unsynced(&self) -> Result<Vec<(Object, Digest)>, EngineError> {
         let read = || {
             let mut statement =
                 self.connection.prepare("SELECT id, tier, bytes, digest FROM objects WHERE NOT synced")?;
@@ -315,7 +315,7 @@ impl Index {
     }
 
     /// Marks objects as synced.
-    pub(super) fn synced(&mut self, objects: &[Object]) -> Result<(), EngineError> {
+    pub(in crate::nodecache) fn synced(&mut self, objects: &[Object]) -> Result<(), EngineError> {
         let mut mark = || {
             let transaction = self.connection.transaction()?;
             {
@@ -330,7 +330,7 @@ impl Index {
     }
 
     /// Updates the last open time of objects.
-    pub(super) fn opened(&self, ids: &[String], now: i64) -> Result<(), EngineError> {
+    pub(in crate::nodecache) fn opened(&self, ids: &[String], now: i64) -> Result<(), EngineError> {
         let updated = self
             .connection
             .prepare_cached(
@@ -341,12 +341,12 @@ impl Index {
     }
 
     #[cfg(test)]
-    pub(super) fn forget_open_times(&self) {
+    pub(in crate::nodecache) fn forget_open_times(&self) {
         self.connection.execute("UPDATE objects SET opened = 0", []).unwrap();
     }
 
     /// A dataset's on-demand objects that no other dataset uses, least recently opened first.
-    pub(super) fn on_demand_objects_of(&self, uid: &str) -> Result<Vec<Object>, EngineError> {
+    pub(in crate::nodecache) fn on_demand_objects_of(&self, uid: &str) -> Result<Vec<Object>, EngineError> {
         let read = || {
             let mut statement = self.connection.prepare_cached(
                 "SELECT id, tier, bytes FROM objects o
@@ -361,7 +361,12 @@ impl Index {
     }
 
     /// Up to `limit` files that should be cached but are not, in path order, starting after the path `after`.
-    pub(super) fn missing(&self, uid: &str, after: &str, limit: u32) -> Result<Vec<Missing>, EngineError> {
+    pub(in crate::nodecache) fn missing(
+        &self,
+        uid: &str,
+        after: &str,
+        limit: u32,
+    ) -> Result<Vec<Missing>, EngineError> {
         let read = || {
             let mut statement = self.connection.prepare_cached(
                 "SELECT u.path, u.object, u.bytes, u.mtime, u.digest, l.path, l.bytes, l.mtime, l.tag
@@ -377,7 +382,7 @@ impl Index {
     }
 
     /// Whether a missing file has no digest, so that its version at the source must be known before it is read.
-    pub(super) fn needs_listing(&self, uid: &str) -> Result<bool, EngineError> {
+    pub(in crate::nodecache) fn needs_listing(&self, uid: &str) -> Result<bool, EngineError> {
         let found = self.connection.query_row(
             "SELECT 1 FROM uses u WHERE u.uid = ?1 AND u.digest IS NULL AND u.wanted
              AND NOT EXISTS(SELECT 1 FROM objects o WHERE o.id = u.object) LIMIT 1",
@@ -388,12 +393,12 @@ impl Index {
     }
 
     /// Deletes the stored listing of the dataset's sources, before a new one begins.
-    pub(super) fn clear_listed(&self, uid: &str) -> Result<(), EngineError> {
+    pub(in crate::nodecache) fn clear_listed(&self, uid: &str) -> Result<(), EngineError> {
         self.connection.execute("DELETE FROM listed WHERE uid = ?1", [uid]).map(drop).map_err(failed("clear listing"))
     }
 
     /// Adds files to the stored listing of the dataset's sources.
-    pub(super) fn add_listed(&mut self, uid: &str, files: &[ListedFile]) -> Result<(), EngineError> {
+    pub(in crate::nodecache) fn add_listed(&mut self, uid: &str, files: &[ListedFile]) -> Result<(), EngineError> {
         let mut add = || {
             let transaction = self.connection.transaction()?;
             {
@@ -411,7 +416,7 @@ impl Index {
 
     /// The total and cached files and bytes of a dataset, or `None` if the index does not have it. The result is
     /// remembered until the index changes.
-    pub(super) fn totals(&self, uid: &str) -> Result<Option<DatasetTotals>, EngineError> {
+    pub(in crate::nodecache) fn totals(&self, uid: &str) -> Result<Option<DatasetTotals>, EngineError> {
         if let Some(totals) = self.memo.borrow().totals.get(uid) {
             return Ok(Some(totals.clone()));
         }

@@ -11,15 +11,15 @@ use crate::engine::EngineError;
 
 /// The orders of prepared datasets, by uid.
 #[derive(Default)]
-pub(super) struct AccessOrders(Mutex<HashMap<String, AccessOrder>>);
+pub(in crate::nodecache) struct AccessOrders(Mutex<HashMap<String, AccessOrder>>);
 
 impl AccessOrders {
-    pub(super) fn all(&self) -> MutexGuard<'_, HashMap<String, AccessOrder>> {
+    pub(in crate::nodecache) fn all(&self) -> MutexGuard<'_, HashMap<String, AccessOrder>> {
         self.0.locked()
     }
 
     /// Updates a dataset's order for a newly prepared version, loading it from the index if needed.
-    pub(super) fn prepared(&self, uid: &str, index: &Index) -> Result<(), EngineError> {
+    pub(in crate::nodecache) fn prepared(&self, uid: &str, index: &Index) -> Result<(), EngineError> {
         let in_memory = self.all().remove(uid);
         let mut order = match in_memory {
             Some(order) => order,
@@ -32,7 +32,7 @@ impl AccessOrders {
     }
 
     /// Adds a missed byte range of a file of `size` bytes to the dataset's access order, if it has one.
-    pub(super) fn record_miss(&self, uid: &str, path: &str, (offset, length): (u64, u64), size: u64) {
+    pub(in crate::nodecache) fn record_miss(&self, uid: &str, path: &str, (offset, length): (u64, u64), size: u64) {
         if let Some(order) = self.all().get_mut(uid) {
             order.record_miss(path, offset, length, size);
         }

@@ -4,22 +4,22 @@ use std::collections::BTreeSet;
 
 /// Where a file's parts came from; kept while its download is suspended.
 #[derive(Default)]
-pub(super) struct Provenance {
+pub(in crate::nodecache) struct Provenance {
     /// Each part's hash on arrival, if peers may request it.
-    pub(super) hashes: Vec<Option<blake3::Hash>>,
+    pub(in crate::nodecache) hashes: Vec<Option<blake3::Hash>>,
     /// The parts that have been checked against the file's digest since they were written.
-    pub(super) checked: BTreeSet<usize>,
+    pub(in crate::nodecache) checked: BTreeSet<usize>,
     /// The peers that supplied parts.
-    pub(super) suppliers: BTreeSet<String>,
+    pub(in crate::nodecache) suppliers: BTreeSet<String>,
     /// Whether peers are no longer asked, because a download had the wrong digest.
-    pub(super) source_only: bool,
+    pub(in crate::nodecache) source_only: bool,
     /// Whether some parts predate a restart, so that their origin is unknown.
-    pub(super) earlier: bool,
+    pub(in crate::nodecache) earlier: bool,
 }
 
 impl Provenance {
     /// The provenance of a file whose parts were fetched before a restart.
-    pub(super) fn earlier() -> Self {
+    pub(in crate::nodecache) fn earlier() -> Self {
         Self { earlier: true, ..Self::default() }
     }
 }

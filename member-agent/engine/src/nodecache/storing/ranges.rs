@@ -8,11 +8,11 @@ use fluvial_base::manifest::RelativePath;
 
 /// Sorted, disjoint ranges of paths. Clones share the ranges.
 #[derive(Clone)]
-pub(super) struct PathRanges(Arc<[Range<String>]>);
+pub(in crate::nodecache) struct PathRanges(Arc<[Range<String>]>);
 
 impl PathRanges {
     /// Builds the ranges that cover `paths` and everything below them, or the whole tree if `paths` is empty.
-    pub(super) fn new(paths: &[RelativePath]) -> Self {
+    pub(in crate::nodecache) fn new(paths: &[RelativePath]) -> Self {
         if paths.is_empty() || paths.iter().any(RelativePath::is_root) {
             // One range covers the whole tree: its upper bound sorts after every possible name.
             return Self(std::iter::once(String::new()..char::MAX.to_string().repeat(64)).collect());
@@ -29,13 +29,13 @@ impl PathRanges {
 
     /// The start and end of each range that has paths after `path`. A range that contains `path` is cut to start after
     /// it.
-    pub(super) fn after(&self, path: &str) -> impl Iterator<Item = (String, &str)> {
+    pub(in crate::nodecache) fn after(&self, path: &str) -> impl Iterator<Item = (String, &str)> {
         let first = successor(path);
         let rest = &self.0[self.0.partition_point(|range| range.end <= first)..];
         rest.iter().map(move |range| (range.start.as_str().max(first.as_str()).to_owned(), range.end.as_str()))
     }
 
-    pub(super) fn contains(&self, path: &str) -> bool {
+    pub(in crate::nodecache) fn contains(&self, path: &str) -> bool {
         self.0.get(self.0.partition_point(|range| *range.end <= *path)).is_some_and(|range| *range.start <= *path)
     }
 }

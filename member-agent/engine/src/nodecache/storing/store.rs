@@ -17,16 +17,16 @@ use fluvial_base::poison::Locked as _;
 use tokio::sync::watch;
 
 use super::checksums::Checksums;
-use super::config::Tier;
 use super::index::checks::Use;
 use super::index::{DatasetTotals, Index, Object, Unfinished};
 use super::provenance::Provenance;
 use super::ranges::PathRanges;
-pub(super) use crate::cached_file::object_path;
+pub(in crate::nodecache) use crate::cached_file::object_path;
 use crate::cached_file::{OBJECTS, mark_verified};
 use crate::engine::{DamageCounts, EngineError};
+use crate::nodecache::config::Tier;
 
-pub(super) mod reservation;
+pub(in crate::nodecache) mod reservation;
 mod suspended;
 
 /// The subdirectory of a tier that holds partial files. It is on the tier's file system, so a finished file is moved
@@ -34,7 +34,7 @@ mod suspended;
 const UNFINISHED: &str = "unfinished";
 
 /// The granularity of last-open times, in seconds.
-pub(super) const OPEN_TIME_GRANULARITY: i64 = 30;
+pub(in crate::nodecache) const OPEN_TIME_GRANULARITY: i64 = 30;
 /// The number of new files that triggers a sync.
 const SYNC_BATCH: usize = 512;
 /// Bytes deleted per attempt to make space for the index on a full disk.
@@ -47,7 +47,7 @@ const TIER_BACKOFF: Duration = Duration::from_secs(10);
 const MAX_SUSPENDED: usize = 64;
 
 /// The cache's storage: its tiers and its index.
-pub(super) struct Store {
+pub(in crate::nodecache) struct Store {
     tiers: Vec<Tier>,
     index_directory: PathBuf,
     inner: Mutex<Inner>,
@@ -57,7 +57,7 @@ pub(super) struct Store {
     pub damage: watch::Sender<DamageCounts>,
 }
 
-pub(super) struct Inner {
+pub(in crate::nodecache) struct Inner {
     pub index: Index,
     /// Each object's open count. Open objects are not evicted.
     open: HashMap<String, usize>,
@@ -89,7 +89,7 @@ struct Suspended {
 }
 
 /// Protects an open object from eviction.
-pub(super) struct Lease {
+pub(in crate::nodecache) struct Lease {
     store: Arc<Store>,
     id: String,
 }
@@ -101,7 +101,7 @@ fn failed(op: &'static str, file: &Path) -> impl FnOnce(io::Error) -> EngineErro
 }
 
 /// Seconds since the epoch, for last-open times.
-pub(super) fn now() -> i64 {
+pub(in crate::nodecache) fn now() -> i64 {
     let elapsed = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
     i64::try_from(elapsed.as_secs()).unwrap_or(i64::MAX)
 }
@@ -114,7 +114,7 @@ fn key(tier: &Tier) -> String {
 impl Store {
     /// Opens the tiers and discards entries on which index and disk disagree. On a full disk, deletes cached files to
     /// make space for the index.
-    pub(super) fn open(index: &Path, tiers: Vec<Tier>) -> Result<Arc<Self>, EngineError> {
+    pub(in crate::nodecache) fn open(index: &Path, tiers: Vec<Tier>) -> Result<Arc<Self>, EngineError> {
         loop {
             match Self::open_and_recover(index, tiers.clone()) {
                 Err(error) if error.is_full() && free_space_for_index(&tiers) => {
@@ -204,11 +204,11 @@ impl Store {
         }))
     }
 
-    pub(super) fn index_directory(&self) -> &Path {
+    pub(in crate::nodecache) fn index_directory(&self) -> &Path {
         &self.index_directory
     }
 
-    pub(super) fn lock(&self) -> MutexGuard<'_, Inner> {
+    pub(in crate::nodecache) fn lock(&self) -> MutexGuard<'_, Inner> {
         // Poisoning is harmless: SQLite rolls back the unfinished transaction.
         self.inner.locked()
     }
@@ -223,7 +223,7 @@ impl Store {
     }
 
     /// The error of a tier that is currently skipped, if any.
-    pub(super) fn tier_failure(&self, op: &'static str) -> Option<EngineError> {
+    pub(in crate::nodecache) fn tier_failure(&self, op: &'static str) -> Option<EngineError> {
         let inner = self.lock();
         let (tier, failure) = inner.tier_failure.iter().enumerate().find(|(_, error)| is_backing_off(error))?;
         let (_, why) = failure.as_ref()?;
@@ -234,7 +234,7 @@ impl Store {
     /// removes it from the index and returns `None`.
     ///
     /// `last_opened` is the recorded last open time, which is updated only if it is older than `OPEN_TIME_GRANULARITY`.
-    pub(super) fn open_object(
+    pub(in crate::nodecache) fn open_object(
         self: &Arc<Self>,
         object: &Object,
         last_opened: i64,
@@ -275,7 +275,7 @@ impl Store {
     }
 
     /// Protects an object, complete or not, from eviction.
-    pub(super) fn lease(self: &Arc<Self>, id: &str) -> Lease {
+    pub(in crate::nodecache) fn lease(self: &Arc<Self>, id: &str) -> Lease {
         self.leased(&mut self.lock(), id)
     }
 
@@ -286,7 +286,7 @@ impl Store {
     }
 
     /// Removes an object whose open file is damaged, unless the object has been removed or fetched again meanwhile.
-    pub(super) fn discard(&self, object: &Object, file: &fs::File, why: &str) -> Result<(), EngineError> {
+    pub(in crate::nodecache) fn discard(&self, object: &Object, file: &fs::File, why: &str) -> Result<(), EngineError> {
         let mut inner = self.lock();
         let is_linked = file.metadata().map_or(true, |found| found.nlink() > 0);
         if !is_linked || inner.index.tier_of(&object.id)?.as_ref() != Some(&object.tier) {
@@ -312,7 +312,7 @@ impl Store {
     }
 
     /// Deletes files that were removed from the index.
-    pub(super) fn remove(&self, inner: &mut Inner, objects: &[Object]) -> Result<(), EngineError> {
+    pub(in crate::nodecache) fn remove(&self, inner: &mut Inner, objects: &[Object]) -> Result<(), EngineError> {
         for object in objects {
             let Some(tier) = self.tiers.iter().position(|tier| key(tier) == object.tier) else { continue };
             inner.used[tier] = inner.used[tier].saturating_sub(object.bytes);
@@ -328,7 +328,7 @@ impl Store {
     /// Syncs new files once there are enough of them or enough time has passed, or in any case if `force` is set.
     ///
     /// Files that fail to sync are discarded; losses from a power failure are detected at startup.
-    pub(super) fn sync(&self, force: bool) -> Result<(), EngineError> {
+    pub(in crate::nodecache) fn sync(&self, force: bool) -> Result<(), EngineError> {
         let objects = {
             let mut inner = self.lock();
             let is_due = inner.unsynced.len() >= SYNC_BATCH || inner.synced_at.elapsed() >= SYNC_INTERVAL;
@@ -363,7 +363,7 @@ impl Store {
     }
 
     /// Usage per medium across all datasets, including the partial files in `partial_files` (bytes by tier).
-    pub(super) fn media(&self, partial_files: &[(String, u64)]) -> Vec<MediumUsage> {
+    pub(in crate::nodecache) fn media(&self, partial_files: &[(String, u64)]) -> Vec<MediumUsage> {
         let used = self.lock().used.clone();
         self.by_medium(|tier| {
             let partial_files =
@@ -373,7 +373,7 @@ impl Store {
     }
 
     /// Converts bytes per tier, given by tier key, into usage per storage medium.
-    pub(super) fn media_of(&self, by_tier: &[(String, u64)]) -> Vec<MediumUsage> {
+    pub(in crate::nodecache) fn media_of(&self, by_tier: &[(String, u64)]) -> Vec<MediumUsage> {
         self.by_medium(|tier| {
             by_tier.iter().filter(|(name, _)| *name == key(&self.tiers[tier])).map(|(_, bytes)| *bytes).sum()
         })
@@ -539,14 +539,17 @@ fn remove_others(dir: &Path, known: &HashSet<String>) -> Result<(), EngineError>
 }
 
 /// How much of a partial file has been fetched, and into which tier.
-pub(super) struct PartialBytes {
+pub(in crate::nodecache) struct PartialBytes {
     pub object: String,
     pub tier: String,
     pub bytes: u64,
 }
 
 /// The fetched bytes of all partial files: the active downloads in `open`, and the suspended ones.
-pub(super) fn partial_files(inner: &Inner, open: Vec<PartialBytes>) -> Result<Vec<PartialBytes>, EngineError> {
+pub(in crate::nodecache) fn partial_files(
+    inner: &Inner,
+    open: Vec<PartialBytes>,
+) -> Result<Vec<PartialBytes>, EngineError> {
     let mut partial_files = Vec::new();
     for file in open {
         // The download may have completed in the meantime, and must not be counted twice.
@@ -565,7 +568,11 @@ pub(super) fn partial_files(inner: &Inner, open: Vec<PartialBytes>) -> Result<Ve
 }
 
 /// A dataset's cached totals, including partial files, accurate to one part.
-pub(super) fn totals(inner: &Inner, uid: &str, open: Vec<PartialBytes>) -> Result<Option<DatasetTotals>, EngineError> {
+pub(in crate::nodecache) fn totals(
+    inner: &Inner,
+    uid: &str,
+    open: Vec<PartialBytes>,
+) -> Result<Option<DatasetTotals>, EngineError> {
     let Some(mut totals) = inner.index.totals(uid)? else { return Ok(None) };
     for PartialBytes { object, tier, bytes } in partial_files(inner, open)? {
         let uses = inner.index.uses_of(uid, &object)?;

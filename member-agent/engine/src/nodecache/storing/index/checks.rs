@@ -5,9 +5,9 @@ use fluvial_base::cache::CacheVerification;
 use fluvial_base::manifest::Digest;
 use rusqlite::{OptionalExtension as _, params};
 
-use super::super::checksums::Checksums;
 use super::{Index, Object, failed, object_of};
 use crate::engine::EngineError;
+use crate::nodecache::storing::checksums::Checksums;
 
 /// Which objects to check.
 #[derive(Clone)]

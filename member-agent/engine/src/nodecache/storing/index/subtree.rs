@@ -2,9 +2,9 @@
 
 use rusqlite::params;
 
-use super::super::ranges::PathRanges;
 use super::{Index, Missing, failed, missing_of, number};
 use crate::engine::EngineError;
+use crate::nodecache::storing::ranges::PathRanges;
 
 impl Index {
     /// How many files are below the paths, and their bytes.

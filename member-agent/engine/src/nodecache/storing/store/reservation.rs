@@ -9,10 +9,10 @@ use std::{fs, io};
 
 use super::{Inner, Store, Suspended, UNFINISHED, failed, is_backing_off, key, now, object_path};
 use crate::engine::EngineError;
-use crate::nodecache::checksums::Checksums;
-use crate::nodecache::index::{DatasetTotals, Object, Unfinished};
-use crate::nodecache::provenance::Provenance;
-use crate::nodecache::store;
+use crate::nodecache::storing::checksums::Checksums;
+use crate::nodecache::storing::index::{DatasetTotals, Object, Unfinished};
+use crate::nodecache::storing::provenance::Provenance;
+use crate::nodecache::storing::store;
 
 /// How many objects background eviction removes before it releases the store's lock.
 const SWEEP_BATCH: usize = 128;

@@ -6,8 +6,8 @@ use std::fs;
 
 use super::{Inner, MAX_SUSPENDED, Store, Suspended, UNFINISHED};
 use crate::engine::EngineError;
-use crate::nodecache::index::{Index, Unfinished};
-use crate::nodecache::provenance::Provenance;
+use crate::nodecache::storing::index::{Index, Unfinished};
+use crate::nodecache::storing::provenance::Provenance;
 
 impl Inner {
     /// Adds a download to the suspended ones, keeping its reserved space. It replaces an earlier one of the same
