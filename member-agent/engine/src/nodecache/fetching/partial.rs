@@ -9,7 +9,9 @@
 //!
 //! Invariant: a part is marked present only after its bytes, from the requested source version, have been written.
 
+mod active;
 mod checked;
+mod checkpoints;
 
 use std::collections::HashMap;
 use std::fs::File;
@@ -17,7 +19,6 @@ use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, Weak};
-use std::time::Duration;
 
 use bytes::Bytes;
 use fluvial_base::cache::range_end;
@@ -34,8 +35,8 @@ use crate::nodecache::config::{PARALLEL_RANGES, PART_BYTES, RANGE_BYTES};
 use crate::nodecache::storing::checksums::Checksums;
 use crate::nodecache::storing::index::Unfinished;
 use crate::nodecache::storing::provenance::Provenance;
+use crate::nodecache::storing::store::Lease;
 use crate::nodecache::storing::store::reservation::Reservation;
-use crate::nodecache::storing::store::{Lease, PartialBytes};
 
 /// Why a range is fetched.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -254,21 +255,6 @@ impl Partial {
             tag: self.origin.tag(),
             parts: bits,
         }
-    }
-
-    /// Captures a checkpoint if parts have arrived since the last one, and clears that flag. Returns `None` for files
-    /// that need none: complete ones, those of a single part, and those in a failed tier.
-    fn pending_checkpoints(self: &Arc<Self>) -> Option<PendingCheckpoint> {
-        let epoch = self.epoch.load(Ordering::Acquire);
-        let mut parts = self.parts();
-        if !std::mem::take(&mut parts.uncheckpointed)
-            || parts.parts.len() < 2
-            || parts.complete
-            || parts.broken.is_some()
-        {
-            return None;
-        }
-        Some(PendingCheckpoint { file: self.unfinished(&parts), epoch, partial: self.clone() })
     }
 
     /// Fetches the whole file, many ranges at a time.
@@ -620,93 +606,10 @@ impl Drop for Partial {
     }
 }
 
-/// The captured state of a download, which is written to the index once its tier has been synced.
-pub(in crate::nodecache) struct PendingCheckpoint {
-    pub(in crate::nodecache) file: Unfinished,
-    epoch: u32,
-    partial: Arc<Partial>,
-}
-
-impl PendingCheckpoint {
-    /// Whether the checkpoint is still valid. Also flags the download as checkpointed, so that a later invalidation
-    /// deletes the row. Call this with the index locked.
-    pub(in crate::nodecache) fn is_valid(&self) -> bool {
-        self.partial.checkpointed.store(true, Ordering::Relaxed);
-        self.partial.epoch.load(Ordering::Acquire) == self.epoch
-    }
-
-    /// Schedules a retry of a checkpoint that could not be written.
-    pub(in crate::nodecache) fn retry_checkpoint(&self) {
-        self.partial.parts().uncheckpointed = true;
-    }
-}
-
-/// How long an open waits for the previous holder to suspend the download, which takes a few system calls.
-const SUSPEND_TIMEOUT: Duration = Duration::from_secs(5);
-
 /// The active downloads.
 #[derive(Default)]
 pub(in crate::nodecache) struct Partials {
     /// An entry lasts until its download completes or is suspended.
     by_object: Mutex<HashMap<String, Weak<Partial>>>,
     suspend_finished: Condvar,
-}
-
-impl Partials {
-    fn by_object(&self) -> MutexGuard<'_, HashMap<String, Weak<Partial>>> {
-        self.by_object.locked()
-    }
-
-    /// Returns an object's active download, or starts one with `create`. Returns `None` if `create` does.
-    pub(in crate::nodecache) fn get_or<E>(
-        &self,
-        object: &str,
-        create: impl FnOnce() -> Result<Option<Partial>, E>,
-    ) -> Result<Option<Arc<Partial>>, E> {
-        // If the last reader has just closed the download, wait until it is suspended, so that `create` can resume it.
-        let is_suspending =
-            |all: &mut HashMap<_, Weak<Partial>>| all.get(object).is_some_and(|one| one.strong_count() == 0);
-        let waited = self.suspend_finished.wait_timeout_while(self.by_object(), SUSPEND_TIMEOUT, is_suspending);
-        let (mut by_object, _) = waited.ignore_poison();
-        if let Some(partial) = by_object.get(object).and_then(Weak::upgrade) {
-            return Ok(Some(partial));
-        }
-        let Some(partial) = create()?.map(Arc::new) else { return Ok(None) };
-        by_object.insert(object.to_owned(), Arc::downgrade(&partial));
-        Ok(Some(partial))
-    }
-
-    /// Whether an object is being downloaded.
-    pub(in crate::nodecache) fn has(&self, object: &str) -> bool {
-        self.by_object().get(object).is_some_and(|partial| partial.strong_count() > 0)
-    }
-
-    /// Removes this download, but not a newer one of the same object.
-    fn remove_download(&self, partial: &Partial) {
-        let mut by_object = self.by_object();
-        if by_object.get(partial.object()).is_some_and(|known| std::ptr::eq(known.as_ptr(), partial)) {
-            by_object.remove(partial.object());
-            self.suspend_finished.notify_all();
-        }
-    }
-
-    /// All active downloads. Do not drop them while holding the store's lock.
-    fn all(&self) -> Vec<Arc<Partial>> {
-        self.by_object().values().filter_map(Weak::upgrade).collect()
-    }
-
-    /// Captures a checkpoint of each active download that has new parts.
-    pub(in crate::nodecache) fn pending_checkpoints(&self) -> Vec<PendingCheckpoint> {
-        self.all().iter().filter_map(Partial::pending_checkpoints).collect()
-    }
-
-    /// The object, tier and fetched bytes of each download.
-    pub(in crate::nodecache) fn present_bytes(&self) -> Vec<PartialBytes> {
-        let to_partial_bytes = |partial: &Arc<Partial>| PartialBytes {
-            object: partial.object().to_owned(),
-            tier: partial.place.0.clone(),
-            bytes: partial.present_bytes(),
-        };
-        self.all().iter().map(to_partial_bytes).collect()
-    }
 }
