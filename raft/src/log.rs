@@ -14,46 +14,40 @@
 mod error;
 mod job;
 mod meta;
+mod record;
+mod state;
+mod writer;
 
-use std::collections::VecDeque;
 use std::fmt::Debug;
 use std::io;
 use std::ops::{Bound, Range, RangeBounds};
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard, Weak};
-use std::thread::JoinHandle;
+use std::sync::{Arc, Mutex};
 
-use bytes::Bytes;
-use fluvial_base::poison::Locked as _;
 use fluvial_proto::v1;
 use futures::Stream;
 use openraft::storage::{IOFlushed, RaftLogReader, RaftLogStorage};
 use openraft::{LogState, OptionalSend};
-use prost::Message as _;
 use rusqlite::{Connection, params};
 use tokio::sync::{mpsc, oneshot};
 
 pub use self::error::LogError;
 use self::error::{FORMAT, opening, read_error};
 use self::job::Job;
-use self::meta::{COMMITTED, EXTENT, Extent, PURGED, VOTE, read_meta, write_meta, write_value};
+use self::meta::{COMMITTED, Extent, PURGED, VOTE, read_meta, write_meta};
+use self::record::{decode, read_row, signed};
+use self::state::{CACHE_BYTES, Inner, State, lock};
+use self::writer::{Writer, gather};
 use crate::blocking::{injected_bug, seen};
 use crate::commit_counter::CommitCounter;
 use crate::health::Health;
 use crate::sizes::Sizes;
-use crate::types::{
-    Entry, LogId, TypeConfig, Vote, entry_bytes, entry_in, entry_out, log_id_in, log_id_out, vote_in, vote_out,
-};
+use crate::types::{Entry, LogId, TypeConfig, Vote, entry_bytes, log_id_in, log_id_out, vote_in, vote_out};
 use crate::{database, vacuum};
 
 /// The capacity of the writer's job queue. Raft appends at most 4,096 entries per job and waits for each vote, so the
 /// queue holds no more unsynced data than Raft's own channels already allow.
 const QUEUE: usize = 1024;
-/// Maximum jobs per commit: enough to amortise the sync while keeping commits short.
-const JOBS_PER_COMMIT: usize = 256;
-/// How many bytes of the newest entries stay in memory for followers and the state machine. 8 MiB holds about 8,000
-/// objects, several times the lag of a healthy follower.
-const CACHE_BYTES: usize = 8 << 20;
 /// Appends wait for the disk while more than this many bytes of entries are in memory.
 const UNSYNCED_BYTES: usize = 2 * CACHE_BYTES;
 /// How long a connection waits for another one's lock before it reports an error.
@@ -61,110 +55,10 @@ const BUSY: std::time::Duration = std::time::Duration::from_secs(5);
 /// Maximum bytes per read for a follower. With one extra 2 MiB entry it still fits the message size limit.
 const READ_BYTES: usize = 1 << 20;
 
-/// The log's in-memory state.
-#[derive(Default)]
-struct State {
-    vote: Option<Vote>,
-    committed: Option<LogId>,
-    purged: Option<LogId>,
-    last: Option<LogId>,
-    /// The newest entries without gaps, up to `last`.
-    cache: VecDeque<Entry>,
-    cache_bytes: usize,
-    /// The index of the first cached entry, or of the next one to come if none is cached.
-    cache_first: u64,
-    /// How far the log has been synced to disk, as an entry index.
-    flushed: u64,
-    sizes: Sizes,
-    /// The size to which the file should shrink, once it is known.
-    limit: Option<u64>,
-}
-
-impl State {
-    /// Appends an entry to the in-memory cache, and makes it the last of the log.
-    fn push(&mut self, entry: Entry) {
-        if self.cache.is_empty() {
-            self.cache_first = entry.log_id.index;
-        }
-        self.cache_bytes += entry_bytes(&entry);
-        self.sizes.push(entry.log_id.index, entry_bytes(&entry) as u64);
-        self.last = Some(entry.log_id);
-        self.cache.push_back(entry);
-    }
-
-    /// Drops the oldest entries that are on disk while the cache is too large.
-    fn shrink(&mut self) {
-        while self.cache_bytes > CACHE_BYTES && self.cache_first <= self.flushed {
-            self.pop_front();
-        }
-    }
-
-    fn pop_front(&mut self) {
-        if let Some(entry) = self.cache.pop_front() {
-            self.cache_bytes -= entry_bytes(&entry);
-            self.cache_first = entry.log_id.index + 1;
-        }
-    }
-}
-
-struct Inner {
-    state: Mutex<State>,
-    reader: Mutex<Connection>,
-    jobs: Mutex<Option<mpsc::Sender<Job>>>,
-    writer: Mutex<Option<JoinHandle<()>>>,
-}
-
-impl Drop for Inner {
-    fn drop(&mut self) {
-        self.close();
-    }
-}
-
-impl Inner {
-    fn close(&self) {
-        // Closing the queue ends the thread once everything queued is on disk.
-        lock(&self.jobs).take();
-        if let Some(writer) = lock(&self.writer).take()
-            && writer.join().is_err()
-        {
-            tracing::error!("the log's writer thread panicked");
-        }
-    }
-}
-
 /// The log of one node; clones share it.
 #[derive(Clone)]
 pub struct LogStore {
     inner: Arc<Inner>,
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // Poisoning is harmless: nothing panics in the middle of an update.
-    mutex.locked()
-}
-
-fn signed(index: u64) -> i64 {
-    // A log index counts entries, so it never reaches 2^63.
-    i64::try_from(index).unwrap_or(i64::MAX)
-}
-
-/// A CRC-32C of a record and its index, so that a record at the wrong index is detected too.
-fn record_checksum(index: u64, record: &[u8]) -> u32 {
-    crc32c::crc32c_append(crc32c::crc32c(&index.to_le_bytes()), record)
-}
-
-/// Decodes the record stored at `index`, after verifying its checksum and that it belongs at that index.
-fn decode(index: u64, checksum: u32, record: Vec<u8>) -> Result<Entry, LogError> {
-    if record_checksum(index, &record) != checksum {
-        return Err(LogError::Damaged { index, reason: "checksum mismatch".into() });
-    }
-    let damaged = |reason: String| LogError::Damaged { index, reason };
-    let message = v1::RaftEntry::decode(Bytes::from(record)).map_err(|error| damaged(error.to_string()))?;
-    let entry = entry_in(message).map_err(|error| damaged(error.to_string()))?;
-    if entry.log_id.index != index {
-        return Err(damaged(format!("it identifies itself as record {}", entry.log_id.index)));
-    }
-    Ok(entry)
 }
 
 /// Opens the database for writing and creates its tables if needed.
@@ -252,7 +146,7 @@ impl LogStore {
                 while let Some(first_job) = queue.recv().await {
                     let mut jobs = gather(first_job, &mut queue);
                     if injected_bug!(ReplyBeforeSync) {
-                        reply_early(&mut jobs);
+                        writer::reply_early(&mut jobs);
                     }
                     fluvial_runtime::simulation::disk_time().await;
                     writer.serve(jobs);
@@ -414,159 +308,6 @@ fn indexes(range: &impl RangeBounds<u64>) -> Range<u64> {
         Bound::Unbounded => u64::MAX,
     };
     start..end
-}
-
-/// Reads the index, the checksum and the encoded entry from a row of the table `entries`.
-fn read_row(row: &rusqlite::Row<'_>) -> rusqlite::Result<(u64, u32, Vec<u8>)> {
-    let index: i64 = row.get(0)?;
-    Ok((u64::try_from(index).unwrap_or(0), row.get(1)?, row.get(2)?))
-}
-
-/// Collects the queued jobs that will be written in the next commit.
-fn gather(first: Job, queue: &mut mpsc::Receiver<Job>) -> Vec<Job> {
-    let mut jobs = vec![first];
-    while jobs.len() < JOBS_PER_COMMIT {
-        match queue.try_recv() {
-            Ok(job) => jobs.push(job),
-            Err(_) => break,
-        }
-    }
-    jobs
-}
-
-/// Tells Raft whether `entries` are on disk.
-fn report_flushed(_entries: &[Entry], done: IOFlushed<TypeConfig>, result: io::Result<()>) {
-    #[cfg(debug_assertions)]
-    if let (Ok(()), Some(last)) = (&result, _entries.last()) {
-        seen!(Flushed { at: last.log_id.into() });
-    }
-    done.io_completed(result);
-}
-
-/// Injects the bug `ReplyBeforeSync`: reports the appends among `jobs` as synced before they are written.
-#[cfg(debug_assertions)]
-fn reply_early(jobs: &mut [Job]) {
-    for job in jobs {
-        if let Job::Append { entries, done } = job {
-            report_flushed(entries, std::mem::replace(done, IOFlushed::noop()), Ok(()));
-        }
-    }
-}
-
-struct Writer {
-    db: Connection,
-    health: Arc<Health>,
-    counter: CommitCounter,
-    extent: Extent,
-    /// The shared log state, while the log is open.
-    shared: Weak<Inner>,
-    /// Why writing stopped. After a failed sync the disk state is unknown, and a retry could falsely report success.
-    failed: Option<String>,
-    committed: Option<LogId>,
-}
-
-impl Writer {
-    fn with_state(&self, with: impl FnOnce(&mut State)) {
-        if let Some(inner) = self.shared.upgrade() {
-            with(&mut lock(&inner.state));
-        }
-    }
-
-    /// Commits `jobs` together, then notifies their callers.
-    fn serve(&mut self, jobs: Vec<Job>) {
-        let mut committed = None;
-        self.with_state(|state| committed = state.committed);
-        if self.failed.is_none() {
-            let write_result = self.write(&jobs, committed).map_err(io::Error::other);
-            if let Err(error) = write_result.and_then(|()| self.counter.set(self.extent.commits)) {
-                self.health.fail_with("the log cannot be written", &error);
-                self.failed = Some(error.to_string());
-            }
-        }
-        // Entries that are now on disk may leave the cache.
-        if self.failed.is_none() {
-            let flushed_index = jobs.iter().rev().find_map(|job| match job {
-                Job::Append { entries, .. } => entries.last().map(|entry| entry.log_id.index),
-                _ => None,
-            });
-            if let Some(flushed_index) = flushed_index {
-                self.with_state(|state| {
-                    state.flushed = flushed_index;
-                    state.shrink();
-                });
-            }
-        }
-        // Tell each caller the result.
-        for job in jobs {
-            let result = match &self.failed {
-                None => Ok(()),
-                Some(reason) => Err(io::Error::other(format!("the log cannot be written: {reason}"))),
-            };
-            match job {
-                Job::Append { entries, done } => report_flushed(&entries, done, result),
-                Job::Vote { vote: _vote, done } => {
-                    #[cfg(debug_assertions)]
-                    if result.is_ok() {
-                        seen!(Voted { vote: _vote.into() });
-                    }
-                    let _ = done.send(result);
-                }
-                Job::Truncate { done, .. } | Job::Purge { done, .. } | Job::Flush { done } => {
-                    // The write takes effect even if the caller has stopped waiting.
-                    let _ = done.send(result);
-                }
-            }
-        }
-    }
-
-    /// Writes `jobs`, the commit index, and the log's new commit count and end (`Extent`) in one synced transaction.
-    fn write(&mut self, jobs: &[Job], committed: Option<LogId>) -> rusqlite::Result<()> {
-        let _working = self.health.log.begin();
-        let mut size_limit = None;
-        self.with_state(|state| size_limit = state.limit);
-        let txn = self.db.transaction()?;
-        let mut extent = Extent { commits: self.extent.commits + 1, ..self.extent };
-        for job in jobs {
-            let next_before_job = extent.next;
-            extent.next = extent.after(job);
-            match job {
-                Job::Append { entries, .. } => {
-                    let mut insert = txn
-                        .prepare_cached("INSERT OR REPLACE INTO entries (idx, checksum, record) VALUES (?1, ?2, ?3)")?;
-                    for entry in entries {
-                        let record = entry_out(entry).encode_to_vec();
-                        let index = entry.log_id.index;
-                        insert.execute(params![signed(index), record_checksum(index, &record), record])?;
-                    }
-                }
-                Job::Flush { .. } => {}
-                Job::Vote { .. } if injected_bug!(VoteNotSynced) => {}
-                Job::Vote { vote, .. } => write_meta(&txn, VOTE, &vote_out(vote))?,
-                Job::Truncate { .. } if injected_bug!(TruncateInMemory) => extent.next = next_before_job,
-                Job::Truncate { from, .. } => {
-                    txn.prepare_cached("DELETE FROM entries WHERE idx >= ?1")?.execute([signed(*from)])?;
-                }
-                Job::Purge { upto, .. } => {
-                    txn.prepare_cached("DELETE FROM entries WHERE idx <= ?1")?.execute([signed(upto.index)])?;
-                    write_meta(&txn, PURGED, &log_id_out(upto))?;
-                    vacuum::shrink_towards(&txn, size_limit.unwrap_or(u64::MAX))?;
-                }
-            }
-        }
-        // The commit index only speeds up the next start, so it is saved with other writes instead of getting its own
-        // sync. It may refer to entries that are still queued, and must not reach the disk before them.
-        let committed = committed.filter(|id| id.index < extent.next).or(self.committed);
-        if committed != self.committed
-            && let Some(id) = &committed
-        {
-            write_meta(&txn, COMMITTED, &log_id_out(id))?;
-        }
-        write_value(&txn, EXTENT, &extent.encode())?;
-        txn.commit()?;
-        self.committed = committed;
-        self.extent = extent;
-        Ok(())
-    }
 }
 
 impl RaftLogReader<TypeConfig> for LogStore {

@@ -1,5 +1,6 @@
 //! Tests of log durability and corruption detection.
 
+use bytes::Bytes;
 use openraft::testing::common::{blank_ent, log_id};
 
 use super::*;
