@@ -16,7 +16,8 @@ use kube::api::{Api, DynamicObject, ListParams};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use super::{ALLOWED, Kubernetes, api_problem, problem};
+use super::secret_cache::ALLOWED;
+use super::{Kubernetes, api_problem, problem};
 
 /// The interval for finding pods whose engine was removed while no agent ran.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(30);
