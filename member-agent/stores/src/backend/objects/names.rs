@@ -32,8 +32,8 @@ pub(super) fn refused_by_azure(key: &str) -> Option<&'static str> {
     padded(key)
 }
 
-/// Returns a refusal if a key begins or ends with white space. Agents of earlier releases cannot read such keys, so
-/// they are neither written nor listed.
+/// Returns a refusal if a key begins or ends with white space. Such keys are neither written nor listed, and to list
+/// them would change the versions of existing datasets.
 pub(super) fn padded(key: &str) -> Option<&'static str> {
     (key.trim() != key).then_some("a name that begins or ends with white space is not allowed in this kind of store")
 }
